@@ -1,5 +1,3 @@
-// The part of a checkpoint that belongs to Raft: how far it reaches, who was a member then, and what time
-// it was.
 #pragma once
 
 #include <cstdint>
@@ -15,9 +13,10 @@
 
 namespace kiwi::datadir {
 
-// In CheckpointMeta::host (docs/formats.md).
+// The Raft part of a checkpoint: its log position, the membership and the replicated clock. Stored
+// in CheckpointMeta::host (docs/formats.md).
 struct CheckpointHost {
-  raft::SnapshotMeta meta;  // the index is CheckpointMeta's own
+  raft::SnapshotMeta meta;  // The index is stored in CheckpointMeta itself.
   raft::EntryTime clock;    // the replicated clock at that index
 
   static auto Fields(auto& h) {
@@ -27,7 +26,7 @@ struct CheckpointHost {
 
 std::string EncodeCheckpointHost(const CheckpointHost& host);
 Result<CheckpointHost> DecodeCheckpointHost(uint64_t applied_index, std::string_view bytes);
-// Returns the keyspace::Records in the file, encoded, or nothing.
+// Returns the encoded keyspace::Records in the file, or an empty string.
 Result<std::string> ReadRecords(const keyspace::CheckpointFile& file);
 
 }  // namespace kiwi::datadir

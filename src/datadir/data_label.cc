@@ -25,7 +25,8 @@ Status Refuse(std::string why) { return {StatusCode::kConfig, std::move(why)}; }
 
 std::string DefaultLogPath(const std::string& dir) { return dir + "/log"; }
 
-// As the label keeps it: the whole directory may be moved.
+// Returns the log path as the label stores it: empty for the default, so that the directory can
+// move.
 std::string LabelledLogPath(const DataPlace& place) {
   if (place.log_path == DefaultLogPath(place.dir)) return {};
   return storage::AbsolutePath(place.log_path);
@@ -69,7 +70,7 @@ bool AddKey(storage::KeyId key, DataLabel* label) {
   return true;
 }
 
-// Returns true if the folder has a file with such a name, or cannot be read.
+// Returns true if the folder has a file whose name matches, or cannot be read.
 bool HoldsFileNamed(const std::string& path, FunctionRef<bool(const std::string& name)> matches) {
   const Result<std::vector<std::string>> names = storage::ListDirectory(path);
   if (!names.ok()) return names.status().code() != StatusCode::kNotFound;
@@ -81,14 +82,15 @@ bool IsLogFile(const std::string& name) {
   return name == "CURRENT" || (name.front() >= '0' && name.front() <= '9');
 }
 
-// A mount point may have other files, such as a note. Any file may belong to an engine that was added to the build.
+// A mount point may hold unrelated files, so look for those of the engine. For a third-party
+// engine, any file counts.
 bool HoldsLog(const DataPlace& place) {
   const std::string& engine = place.log_engine;
   const bool built_in = engine == "segments" || engine == "rocksdb" || engine == "leveldb";
   return built_in ? HoldsFileNamed(place.log_path, &IsLogFile) : HoldsFiles(place.log_path);
 }
 
-// Returns true for a folder that no log has ever locked, and for a link that leads nowhere.
+// Returns true for a folder that no log has ever locked, and for a dangling link.
 bool MayBeUnmounted(const std::string& log_path) {
   return storage::Exists(log_path) &&
          !storage::Exists(log_path + "/" + storage::DirectoryLock::kFileName);
@@ -97,7 +99,7 @@ bool MayBeUnmounted(const std::string& log_path) {
 Status RefuseLostLog(const DataPlace& place, const DataLabel& label) {
   std::string where =
       fmt::format("the log of the data in {} is missing: {} is empty", place.dir, place.log_path);
-  // No option names the default folder, so its loss is damage and not a mistake.
+  // The default folder cannot be misconfigured, so its loss is damage.
   if (label.log_path.empty() && LabelledLogPath(place).empty() && !MayBeUnmounted(place.log_path)) {
     return {StatusCode::kCorruption, std::move(where)};
   }
@@ -175,7 +177,7 @@ Status CompleteDataLabel(const DataPlace& place, DataLabel* label) {
   if (place.log_engine == "memory" || complete == *label) return {};
   const Status written = WriteDataLabel(place.dir, complete);
   if (!written.ok() && label->phase != Phase::kComplete) return written;
-  if (!written.ok()) {  // a full disk does not keep data from being read
+  if (!written.ok()) {  // A full disk must not prevent reading the data.
     KIWI_LOG(kWarn, "cannot record the path of the log in the data directory error=\"{}\"",
              written.ToString());
   }

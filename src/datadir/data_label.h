@@ -1,14 +1,14 @@
-// The label: a small file that says to which node the data in a directory belong (docs/formats.md).
-// It is written before the log and the state are created. So Kiwi does not mistake missing data for
-// a first start if the log's folder is not mounted, the log's engine was changed, or the folder belongs
-// to another node.
+// The label is a small file that says to which node the data in a directory belong
+// (docs/formats.md). It is written before the log and the state are created. So Kiwi does not
+// mistake missing data for a first start when the log's folder is not mounted, the log's engine was
+// changed, or the folder belongs to another node.
 //
-// A start first decides by this table, before it opens or writes anything else:
+// A start decides by this table before it opens or writes anything else:
 //
 //   label                  log folder   states   decision
 //   none                   empty        none     new data: write the label, create log and state
-//   none                   not empty    none     refuse: this log belongs to another data directory
-//   none                   any          there    refuse: an incomplete copy
+//   none                   not empty    none     refuse: the log is another data directory's
+//   none                   any          present  refuse: an incomplete copy
 //   other engine or node   any          any      refuse
 //   needs a missing key    any          any      refuse
 //   beginning              any          any      continue to create what is missing
@@ -16,7 +16,7 @@
 //   complete               empty        any      the log is lost
 //   complete               not empty    any      open
 //
-// Then the log is opened. It must have the label's incarnation, and its state must exist (Engine).
+// Then the log is opened. It must have the label's incarnation, and its state must exist.
 #pragma once
 
 #include <cstdint>
@@ -43,15 +43,16 @@ struct DataLabel {
     kQuarantining = 3,  // the data are being moved aside (repair.h)
   };
   Phase phase = Phase::kBeginning;
-  // The disk id. It is also the owner of the encrypted files, and encrypted entries authenticate it, so a forged label
-  // cannot pair a log with the files of another directory.
+  // The disk id. Encrypted files and entries are bound to it, so a forged label cannot pair a log
+  // with the files of another directory.
   uint64_t incarnation = 0;
   raft::NodeId node_id = raft::kNoNode;
   std::string log_engine;
   std::string log_path;  // absolute; empty: log under the data directory
   // The node has given up damaged data, and must not vote until a leader has replaced them.
   bool repairing = false;
-  // The log, the checkpoint and the log summary may need these master keys. A key is listed before its first use.
+  // The master keys that the log, the checkpoint and the log summary may need. A key is listed
+  // before its first use.
   std::vector<storage::KeyId> keys = {storage::kNoKey};
 
   bool Valid() const { return phase >= Phase::kBeginning && phase <= Phase::kQuarantining; }
@@ -76,18 +77,18 @@ struct DataPlace {
 // uses it.
 Result<std::unique_ptr<storage::DirectoryLock>> LockDataDir(const std::string& dir);
 
-// Returns nothing if there is no label. kCorruption names the file.
+// Returns nullopt if there is no label. A kCorruption error names the file.
 Result<std::optional<DataLabel>> ReadDataLabel(const std::string& dir);
-// Durable at return. After a crash, either the old or the new label exists.
+// Durable on return. After a crash, either the old or the new label exists.
 Status WriteDataLabel(const std::string& dir, const DataLabel& label);
 // Returns a label for new data at this place.
 DataLabel NewDataLabel(const DataPlace& place);
 
 // Decides by the table above, labels new data, and adds the current key to the label. The caller
-// must hold the directory's lock.
-// kConfig says what is wrong and what to do. kCorruption: the label or the default log folder is lost.
-// kNotFound: a log folder that may only be unmounted is empty.
-// For the engine `memory`, the label is not written.
+// must hold the directory's lock. The engine `memory` gets no label file. Errors:
+// - kConfig: the message says what is wrong, and what to do;
+// - kCorruption: the label or the default log folder is lost;
+// - kNotFound: the log folder is empty, but may just be unmounted.
 Result<DataLabel> ClaimData(const DataPlace& place);
 // Returns kConfig if the place lacks a key that the data need.
 Status CheckKeys(const DataPlace& place, const DataLabel& label);

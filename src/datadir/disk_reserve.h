@@ -1,7 +1,7 @@
-// Keeps room on the log's disk for getting out of a full disk (docs/decisions/076).
+// Reserves space on the log's disk for recovering from a full disk (docs/decisions/076).
 //
-// A node holds a reserve, and gives it up when its log finds the disk full. Until it has the reserve
-// again, it accepts only writes that add no data, and writes checkpoints to free its log.
+// A node holds a reserve, and releases it when its log runs out of space. Until it has the reserve
+// again, it accepts only writes that add no data, and writes checkpoints to shorten its log.
 #pragma once
 
 #include <cstdint>
@@ -22,16 +22,17 @@ uint64_t ReserveBytes(const std::string& folder, uint64_t write_buffer_bytes);
 // Returns kNoSpace unless the disk of `folder` has room for a new log, which takes half a reserve.
 Status CheckRoom(const std::string& folder);
 
-// The class is thread-safe. All functions may wait for the disk.
+// Thread-safe. All methods may wait for the disk.
 class DiskReserve {
  public:
   // Takes the reserve if there is room. `log` and `checkpoints` must outlive all calls.
   DiskReserve(const std::string& folder, uint64_t bytes, raft::DurableLog* log,
               raft::Checkpointer* checkpoints);
 
-  // Call this before the log resumes after kNoSpace.
+  // Call before the log resumes after kNoSpace.
   void Release();
-  // Call this a few times a second while the log works. An error means that the log has failed.
+  // Retakes the reserve if there is room. Call a few times a second while the log works. An error
+  // means that the log has failed.
   Status Restore();
 
  private:

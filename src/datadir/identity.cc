@@ -73,9 +73,9 @@ Status ClearForTicket(const DataPlace& place, const Identity& identity) {
   DataLabel label = NewDataLabel(place);
   label.incarnation = 0;
   if (read.ok() && *read) label = **read;
-  // The files in a folder that was named by mistake may be anybody's.
+  // Never touch the files in a log folder that was configured by mistake.
   if (HoldsFiles(place.log_path)) KIWI_RETURN_IF_ERROR(CheckLogPath(place, label));
-  // Under the new id, the disk has only what an interrupted start has left.
+  // Data under the new disk id are only leftovers of an interrupted start.
   if (label.incarnation != identity.disk) {
     if (label.phase != DataLabel::Phase::kQuarantining)
       KIWI_RETURN_IF_ERROR(BeginQuarantine(place, "the disk has taken a new ticket", &label));

@@ -1,5 +1,6 @@
-// The identity file: the ticket that a disk has taken, and whether it is barred (docs/formats.md, "Identity").
-// The caller must hold the directory's lock to change anything.
+// The files by which a disk takes a ticket. The identity file holds the ticket, and whether the
+// disk is barred (docs/formats.md, "Identity"). The staged file is a backup that a ticket can make
+// the data of a new generation. The caller must hold the directory's lock to change anything.
 #pragma once
 
 #include <cstdint>
@@ -22,8 +23,8 @@ struct Identity {
   std::optional<identity::Ticket> ticket;  // A blank disk has none.
   raft::NodeId node_id = raft::kNoNode;
   raft::NodeId configured_id = raft::kNoNode;  // raft.node-id when the ticket was taken.
-  bool pending = false;                        // A start has yet to carry out the ticket.
-  std::optional<raft::LogIndex> first_commit;  // The generation began with this commit index here.
+  bool pending = false;  // The next start must carry out the ticket.
+  std::optional<raft::LogIndex> first_commit;  // local commit index when the generation began
   uint64_t barred_by = 0;
 
   bool donates() const { return ticket && ticket->donor == node_id; }
@@ -43,16 +44,16 @@ Identity IdentityFor(const identity::NodeView& node, raft::NodeId configured_id,
 // Returns an empty identity if there is no file. kCorruption names the file. Without `keys`, the ticket lacks its commands.
 Result<Identity> ReadIdentity(const std::string& dir,
                               const std::shared_ptr<const storage::Keyring>& keys = nullptr);
-// Encrypts the ticket's commands, which hold users and functions. The file is durable at return. After a crash, either
-// the old or the new one exists.
+// Encrypts the ticket's commands, which hold users and functions. Durable on return. After a crash,
+// either the old or the new file exists.
 Status WriteIdentity(
     const std::string& dir, Identity identity,
     const std::shared_ptr<const storage::Keyring>& keys = storage::Keyring::Plain());
 
 // Returns true if the place has neither a label, nor a state, nor a log.
 bool IsBlank(const DataPlace& place);
-// Makes the place blank for a pending ticket. Data of an earlier disk id go into the quarantine. It can be repeated after
-// an interruption.
+// Makes the place blank for a pending ticket, and quarantines the data of an earlier disk id. Can
+// be repeated after an interruption.
 Status ClearForTicket(const DataPlace& place, const Identity& identity);
 
 }  // namespace kiwi::datadir

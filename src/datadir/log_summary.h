@@ -1,6 +1,11 @@
-// The log summary is a small file that remembers, outside the log, how far the log has reached and who
-// the members are (docs/formats.md). It reveals a log that has lost its end without a trace, and it
-// tells a node whose log is damaged where its peers are. It lags behind the log by a few seconds.
+// Two small files that reveal a log which has lost its end without a trace (docs/formats.md).
+//
+// The log summary records, outside the log, how far the log has reached and who the members are. It
+// also tells a node with a damaged log where its peers are. It lags the log by a few seconds.
+//
+// The run mark covers raft.fsync everysec and no. The latest writes are then only in the page
+// cache: they survive a crash of the process, but not of the machine. So such a node stores the
+// machine's boot id in the mark, and clears it when it stops with everything on disk.
 #pragma once
 
 #include <cstdint>
@@ -16,10 +21,11 @@ namespace kiwi::datadir {
 inline constexpr char kLogSummaryFileName[] = "log-summary";
 
 struct LogSummary {
-  uint64_t incarnation = 0;    // It names the log.
-  raft::LogIndex durable = 0;  // The entries up to this one were committed and on this disk.
+  uint64_t incarnation = 0;  // identifies the log
+  raft::LogIndex durable = 0;  // last entry known to be committed and durable
   raft::Membership membership;
-  // commands::EncodeUsers, sealed by storage::SealText, or nothing. They guard a node that has lost its data.
+  // commands::EncodeUsers, sealed by storage::SealText, or empty. A node that has lost its data
+  // authenticates clients with these.
   std::string users;
   // The entry at which the users were read. Unlike `durable`, it survives a repair.
   raft::LogIndex users_index = 0;
@@ -32,10 +38,10 @@ struct LogSummary {
   bool operator==(const LogSummary&) const = default;
 };
 
-// Returns an empty summary if the file is missing, is damaged or describes another log, because a
-// node can do without it.
+// Returns an empty summary if the file is missing, is damaged or describes another log, because the
+// summary is optional.
 Result<LogSummary> ReadLogSummary(const std::string& dir, uint64_t incarnation);
-// The summary is durable at return. After a crash, either the old or the new one exists.
+// Durable on return. After a crash, either the old or the new summary exists.
 Status WriteLogSummary(const std::string& dir, const LogSummary& summary);
 
 // Returns kCorruption if the log in `log_path`, which ends at `last`, has lost entries.

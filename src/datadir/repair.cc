@@ -95,7 +95,7 @@ Result<bool> BeginRepair(const DataPlace& place, const Damage& damage) {
   if (!read.ok() || !*read) return false;
   DataLabel& label = **read;
   if (label.phase != DataLabel::Phase::kComplete && !label.repairing) return false;
-  // The files in a folder that was named by mistake may be anybody's.
+  // Never touch the files in a log folder that was configured by mistake.
   KIWI_RETURN_IF_ERROR(CheckLogPath(place, label).WithContext(damage.error.message()));
   if (!OthersMayLead(damage.membership, place.node_id)) return false;
   KIWI_LOG(kError,

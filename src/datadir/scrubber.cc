@@ -16,7 +16,7 @@ using std::chrono::milliseconds;
 
 constexpr milliseconds kLookInterval{100};
 constexpr milliseconds kSummaryInterval{5000};
-constexpr milliseconds kIdleSummaryInterval{1000};  // The disk has time while nothing is written.
+constexpr milliseconds kIdleSummaryInterval{1000};  // while nothing is written
 // The pause after a failed attempt to heal grows by this much each time, up to kHealPausesMax times.
 constexpr milliseconds kHealPause{500};
 constexpr int kHealPausesMax = 120;
@@ -98,7 +98,8 @@ void Scrubber::UpdateSummary(bool now) {
   const raft::LogIndex durable = std::min(applied, node.log_writer().synced());
   const bool idle = std::exchange(seen_durable_, durable) == durable;
   const bool due = Time::now() - summary_time_ >= (idle ? kIdleSummaryInterval : kSummaryInterval);
-  // A node under repair may have older users than the summary. The index waits, so that both advance together.
+  // A node under repair may have older users than the summary. Hold back the index too, so that
+  // both advance together.
   if (durable > next.durable && (now || due) && !node.driver().log_maybe_truncated()) {
     Result<std::string> users = SealUsers(parts_.encode_users());
     if (!users.ok()) return;
@@ -175,7 +176,7 @@ void Scrubber::ScrubCheckpoint(bool paced) {
   const Status status = VerifyCheckpoint(store->files(), [&](uint64_t bytes) {
     // An open checkpoint that was replaced would keep its disk space.
     if (thread_.stopping() || replaced()) return PassAborted();
-    // A peer that waits for this checkpoint must not wait for the pace.
+    // Stop pacing if a peer is waiting for this checkpoint.
     paced = paced && !parts_.snapshots->TakeOffered();
     return paced ? Pace(bytes) : Status();
   });

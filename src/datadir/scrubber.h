@@ -1,9 +1,9 @@
-// Watches a running node's files, and heals damage while the data are still in memory
-// (docs/decisions/049). A thread of its own slowly reads the log, the checkpoint and the mirrored
-// files again and again. It also keeps the log summary up to date.
+// Checks a running node's files, and repairs damage while the data are still in memory
+// (docs/decisions/049). A background thread slowly reads the log, the checkpoint and the mirrored
+// files in repeated passes. It also keeps the log summary up to date.
 //
-// A new checkpoint replaces a damaged one. A damaged log is written anew behind a new checkpoint. If
-// that keeps failing, a follower restarts, and so repairs itself from its leader (repair.h).
+// A damaged checkpoint is replaced by a new one. A damaged log is rewritten after a new checkpoint.
+// If that keeps failing, a follower restarts, and repairs itself from its leader (repair.h).
 #pragma once
 
 #include <chrono>
@@ -25,7 +25,7 @@ namespace kiwi::datadir {
 
 struct ScrubOptions {
   uint64_t bytes_per_second = 4 << 20;  // 0 turns the periodic passes off.
-  int64_t interval_ms = 60'000;         // The scrubber rests this long before each pass.
+  int64_t interval_ms = 60'000;  // pause before each pass
 };
 
 // Reads all blocks of a checkpoint, without decoding their contents. Returns kCorruption if the file
@@ -45,9 +45,9 @@ class Scrubber {
     raft::Node* node = nullptr;
     raft::DurableLog* log = nullptr;
     SnapshotKeeper* snapshots = nullptr;
-    // This check fails while a folder is unmounted or replaced. That does not count as damage.
+    // Fails while a folder is unmounted or replaced, which does not count as damage.
     std::function<Status()> check_folders;
-    // This function returns the plain LogSummary::users, and may block.
+    // Returns the unencrypted LogSummary::users. May block.
     std::function<std::string()> encode_users;
     std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
   };
@@ -55,15 +55,15 @@ class Scrubber {
   // `summary` is the one on the disk.
   Scrubber(const ScrubOptions& options, Parts parts, LogSummary summary);
 
-  // Call this after the node has started. `restart` asks the process to restart, and must not wait.
+  // Call after the node has started. `restart` asks the process to restart, and must not block.
   Status Start(std::function<void()> restart);
   // Ends the thread, and writes the summary a last time.
   void Stop() { thread_.Stop(); }
-  // Writes the summary again under the current key. Any thread may call this.
+  // Rewrites the summary under the current key. Thread-safe.
   Status ResealSummary() KIWI_EXCLUDES(summary_mu_);
 
  private:
-  // The pace follows real time, because a test's clock may stand still.
+  // Pacing uses real time, because a test's clock may stand still.
   using Time = std::chrono::steady_clock;
 
   void Run();
@@ -73,12 +73,12 @@ class Scrubber {
   Result<std::string> SealUsers(const std::string& users) const KIWI_REQUIRES(summary_mu_);
   // Waits as long as these bytes take at the configured rate. Returns kAborted if the pass must end.
   Status Pace(uint64_t bytes);
-  // Returns true if another part has failed to read the log.
+  // Returns true if the node has found corruption while reading the log.
   bool LogReadFailed() const;
   void Scrub();
   void ScrubSmallFiles() KIWI_EXCLUDES(summary_mu_);
   void ScrubCheckpoint(bool paced);
-  // Notes damage if `status` reports some.
+  // Sets *damaged, and logs once, if `status` is kCorruption.
   void Report(const Status& status, bool* damaged);
   Status Heal();
   void OnHealFailed(const Status& status);
@@ -87,18 +87,18 @@ class Scrubber {
   const Parts parts_;
   std::function<void()> restart_;
 
-  Mutex summary_mu_;  // It is held while the summary is written.
+  Mutex summary_mu_;  // Held while the summary is written.
   LogSummary summary_ KIWI_GUARDED_BY(summary_mu_);
 
   // Only the scrubber's thread uses these fields.
-  Time::time_point summary_time_;  // The summary's index was last updated then.
+  Time::time_point summary_time_;  // last update of the summary's index
   raft::LogIndex seen_durable_ = 0;
   uint64_t unpaced_bytes_ = 0;
   bool log_damaged_ = false;
   bool checkpoint_damaged_ = false;
   int failed_heals_ = 0;
 
-  ServiceThread thread_;  // Comes last, because it uses the other fields.
+  ServiceThread thread_;  // Last, because it uses the other fields.
 };
 
 }  // namespace kiwi::datadir

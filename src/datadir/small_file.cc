@@ -17,7 +17,7 @@ namespace {
 
 using Contents = std::optional<std::string>;
 
-// This lock keeps RestoreMirrored from undoing a write that runs beside it.
+// Keeps RestoreMirrored from undoing a concurrent write.
 Mutex& MirrorMutex() {
   static Mutex mu;
   return mu;

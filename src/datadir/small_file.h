@@ -18,19 +18,20 @@ namespace kiwi::datadir {
 
 inline constexpr char kMirrorSuffix[] = ".copy";
 
-// Returns nothing if the file is missing, and kCorruption if it is unreadable or fails its checksum.
+// Returns nullopt if the file is missing, and kCorruption if it is unreadable or fails its
+// checksum.
 Result<std::optional<std::string>> ReadSmallFile(const std::string& path);
 
 // Works like ReadSmallFile, but uses the second copy if the first is damaged or missing.
 Result<std::optional<std::string>> ReadMirrored(const std::string& path);
-// Both copies are durable at return. After a crash, ReadMirrored finds the old or the new bytes.
+// Both copies are durable on return. After a crash, ReadMirrored finds the old or the new bytes.
 Status WriteMirrored(const std::string& path, std::string_view bytes);
 Status RemoveMirrored(const std::string& path);
 // Rewrites a copy that is damaged, missing or outdated from the other one. Returns true if it did.
 Result<bool> RestoreMirrored(const std::string& path);
 
 struct SmallFileFormat {
-  std::string_view name;  // Error messages use it.
+  std::string_view name;  // for error messages
   std::string_view magic;
   uint8_t version = 1;
 
@@ -40,7 +41,7 @@ struct SmallFileFormat {
   Result<std::string_view> Unwrap(std::string_view bytes) const;
   Status Damaged() const { return {StatusCode::kCorruption, "damaged " + std::string(name)}; }
 
-  // These methods are for a body that is a struct of base/fields.h.
+  // Wrap and Unwrap for a body that is a struct of base/fields.h.
   std::string Pack(const auto& value) const { return Wrap(Encode(value)); }
   template <typename T>
   Result<T> Unpack(std::string_view bytes) const {
@@ -49,7 +50,7 @@ struct SmallFileFormat {
     if (!value) return Damaged();
     return *std::move(value);
   }
-  // Returns nothing if the file is missing. Errors name the file.
+  // Returns nullopt if the file is missing. Errors name the file.
   template <typename T>
   Result<std::optional<T>> Read(const std::string& path,
                                 decltype(ReadSmallFile)* read = &ReadSmallFile) const {

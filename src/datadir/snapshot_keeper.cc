@@ -158,7 +158,7 @@ Result<std::unique_ptr<raft::SnapshotStage>> SnapshotKeeper::StageSnapshot() {
   const std::string name = NewStateDirName();
   Result<std::shared_ptr<StateStore>> store = StateStore::Open(options_.state, name);
   if (!store.ok()) {
-    // Senders try again and again.
+    // Clean up, because the sender will retry many times.
     if (!options_.state.in_memory) (void)RemoveStateDir(options_.state.data_dir, name);
     staging_.store(false);
     return store.status().WithContext("cannot stage a snapshot");
@@ -191,8 +191,9 @@ Status SnapshotKeeper::InstallSnapshot(raft::SnapshotStage& snapshot) {
   return {};
 }
 
-// The old keys are gone and the log names the snapshot, so only a start can continue. It loads the
-// snapshot again after a passing error. It treats a missing checkpoint as damage, which the leader repairs.
+// The old keys are gone and the log refers to the snapshot, so only a restart can continue. After a
+// transient error it loads the snapshot again. A corrupt checkpoint is renamed first, so that the
+// restart finds damage, which the leader repairs.
 void SnapshotKeeper::RestartUnloaded(StateStore& store, const Status& error) const {
   KIWI_LOG(kError, "cannot load a snapshot that has passed its check state={} error=\"{}\"",
            store.name(), error.ToString());

@@ -24,7 +24,7 @@ struct SnapshotKeeperOptions {
   StateOptions state;
   keyspace::KeyspaceOptions keyspace;
   int load_threads = 2;
-  // Replaces the process by a new one at once, as after a crash. Without it, the process aborts instead.
+  // Restarts the process at once, as after a crash. If unset, the process aborts instead.
   std::function<void()> restart_now;
 };
 
@@ -49,7 +49,7 @@ class SnapshotKeeper {
   Result<std::unique_ptr<raft::SnapshotReader>> OpenSnapshot(size_t chunk_bytes);
   Result<std::unique_ptr<raft::SnapshotStage>> StageSnapshot();
   Status InstallSnapshot(raft::SnapshotStage& stage);
-  // Makes running and later calls of a stage's Finish return kAborted soon. Call it at shutdown.
+  // Makes running and later calls of a stage's Finish return kAborted soon. Call at shutdown.
   void CancelStaging() { cancelled_.store(true); }
   // Returns true from StageSnapshot until that stage is destroyed.
   bool staging() const { return staging_.load(); }
@@ -58,15 +58,15 @@ class SnapshotKeeper {
   Result<std::unique_ptr<raft::SnapshotReader>> OpenBackup(size_t chunk_bytes);
 
   std::shared_ptr<StateStore> store() const KIWI_EXCLUDES(mu_);
-  // Disputed data may be right or wrong. They are good for backups, but no other node may get them.
+  // Disputed data may be right or wrong. They may be backed up, but not sent to another node.
   void SetDisputed(bool on) { disputed_.store(on); }
   bool disputed() const { return disputed_.load(); }
 
   uint64_t disk_bytes() const { return store()->disk_bytes(); }  // size of the checkpoint
   // See StateStore::CheckFolder.
   Status CheckFolder() const KIWI_EXCLUDES(mu_);
-  // Returns true if the checkpoint was wanted for a peer since the last call. The sender does not
-  // check its blocks, so somebody else should.
+  // Returns true if the checkpoint was opened for a peer or a backup since the last call. The
+  // sender does not verify its blocks, so the scrubber does.
   bool TakeOffered() { return offered_.exchange(false); }
 
  private:

@@ -1,4 +1,3 @@
-// The staged file: a backup in the data directory, which a ticket can make the data of a new generation.
 #pragma once
 
 #include <cstdint>
@@ -14,13 +13,15 @@
 
 namespace kiwi::datadir {
 
-// Not thread-safe. The caller must hold the directory's lock, and all methods wait for the disk.
+// A backup in the data directory, which a ticket can make the data of a new generation. Not
+// thread-safe. All methods wait for the disk.
 class StagedFile {
  public:
   StagedFile(const std::string& data_dir, std::shared_ptr<const storage::Keyring> keys);
 
   const std::string& path() const { return path_; }
-  // While this folder stands in for the file, a restore is unfinished, and the node does not start.
+  // While this folder exists instead of the file, a restore is unfinished, and the node does not
+  // start.
   std::string workplace() const { return path_ + storage::kPartialSuffix; }
   // Returns NodeView::staged, which is empty without a file. Fails if this build or these keys cannot read it.
   Result<std::string> Name(uint64_t feature_level) const;
@@ -28,7 +29,7 @@ class StagedFile {
   Status Write(uint64_t offset, std::string_view piece);
   // Writes the stored bytes of a checkpoint as a whole file.
   Status CopyFrom(const storage::FileReader& stored);
-  // Returns the next stored bytes, or nothing at the end.
+  // Returns the next stored bytes, or an empty string at the end.
   Result<std::string> Read(uint64_t offset) const;
   // Makes the file the checkpoint in `files`.
   Status CopyTo(storage::Files& files) const;

@@ -1,4 +1,4 @@
-// The directory that contains the checkpoint, and other state directories in the data directory.
+// The state directories, which hold checkpoints.
 //
 // A node starts with `state`. A snapshot from another node is staged in `state-<16 hex digits>`,
 // and the log records this name when the snapshot replaces the state. Names are never reused.
@@ -36,15 +36,15 @@ struct StateOptions {
   std::string data_dir;
   bool in_memory = false;                         // nothing is stored on disk
   storage::FaultInjectionFs* fault_fs = nullptr;  // for tests; must outlive the store
-  // This engine stores the checkpoints; the store sets its path and fault_fs. Without one, they are
-  // plain files.
+  // The engine that stores the checkpoints, or nullopt for plain files. The store sets its path and
+  // fault_fs.
   std::optional<storage::BackendOptions> backend = std::nullopt;
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
   uint64_t owner = 0;  // The disk id.
 };
 
-// Shared by its users: the owner of the checkpointer, and snapshots that are being sent. Closes
-// when the last user releases it.
+// One state directory. Shared by the owner of the checkpointer and by snapshots that are being
+// sent, and closed when the last of them releases it.
 class StateStore {
  public:
   static Result<std::shared_ptr<StateStore>> Open(const StateOptions& options,
@@ -53,7 +53,7 @@ class StateStore {
   StateStore(const StateStore&) = delete;
   StateStore& operator=(const StateStore&) = delete;
 
-  // These files hold checkpoints. They are encrypted if the keyring says so.
+  // The files that hold checkpoints, encrypted if the keyring has a key.
   storage::Files& files() { return *files_; }
   // Returns a view of the same folder for files with this role. It must not outlive the store.
   std::unique_ptr<storage::Files> FilesFor(storage::FileRole role) const;
@@ -61,13 +61,14 @@ class StateStore {
   // Creates the folder again if it was deleted.
   Status RestoreFolder() const;
   const std::string& name() const { return name_; }
-  // Checks whether the folder still exists. Any thread that may access the disk.
+  // Checks that the folder still exists. Thread-safe; may wait for the disk.
   Status CheckFolder() const { return watch_->Check(); }
-  // The directory will be removed when the store closes. Any thread.
+  // Removes the directory when the store closes. Thread-safe.
   void Retire() { retired_.store(true); }
 
-  // The mark says that this state differs from the cluster's. It lies in the state's directory, so it ends when a
-  // snapshot replaces the state. Any thread may call these methods, but the last two wait for the disk.
+  // The diverged mark says that this state differs from the cluster's. It is a file in the state's
+  // directory, so it disappears when a snapshot replaces the state. These methods are thread-safe;
+  // SyncDiverged and KeepEvidence wait for the disk.
   bool diverged() const { return diverged_.load(); }
   void SetDiverged(bool on) { diverged_.store(on); }
   // Writes or removes the mark's file.
@@ -84,7 +85,7 @@ class StateStore {
   std::atomic<bool> retired_{false};
   std::atomic<bool> diverged_{false};
   Mutex mark_mu_;                           // Serialises SyncDiverged.
-  std::shared_ptr<storage::Files> stored_;  // files_ lies on top of these.
+  std::shared_ptr<storage::Files> stored_;  // beneath the encryption of files_
   std::unique_ptr<storage::Files> files_;
   std::optional<storage::FolderWatch> watch_;
 };

@@ -1,7 +1,3 @@
-// Records whether the end of the log may be lost. With raft.fsync everysec or no, the latest writes
-// are only in the page cache: they survive a crash of the process, but not of the machine. So such
-// a node stores the machine's boot id in a small file of its data directory (docs/formats.md, "Run
-// mark"). It clears the mark when it stops with everything on disk.
 #pragma once
 
 #include <optional>
@@ -24,12 +20,11 @@ struct ShutdownMarkerState {
   bool operator==(const ShutdownMarkerState&) const = default;
 };
 
-// Returns an id that changes with each start of the machine. kUnavailable: the system does not
-// provide one.
+// Returns an id that changes with each boot of the machine, or kUnavailable if the system has none.
 Result<std::string> MachineBootId();
 
-// Tells whether the mark in `dir` shows that writes may be lost, to a machine with this boot id. Returns
-// nothing if there is no mark.
+// Returns whether the mark in `dir` shows that writes may be lost, given the current boot id.
+// Returns nullopt if there is no mark.
 Result<std::optional<bool>> ReadLogMaybeTruncated(const std::string& dir,
                                                   const std::string& boot_id);
 
@@ -37,7 +32,7 @@ Result<std::optional<bool>> ReadLogMaybeTruncated(const std::string& dir,
 class UncleanShutdownMarker {
  public:
   // Reads the mark of the last run, and marks this run if it is `lax` (raft.fsync is not always).
-  // Call it under the directory's lock, before the first write. A malformed file counts as lost
+  // Call under the directory's lock, before the first write. A malformed file counts as lost
   // writes. A full disk only postpones the mark: see Flush.
   static Result<UncleanShutdownMarker> Begin(const std::string& dir, bool lax,
                                              const std::string& boot_id);

@@ -15,8 +15,9 @@ Step Wait(std::string reason, Advice advice = Advice::kNone) {
   return {.condition = {State::kBlank, std::move(reason), advice}};
 }
 
-// Returns the contact that knows most about the present leader, or null if none is a member. A cluster that expects
-// this node comes first, because another one may have got the address of a peer.
+// Returns the contact that knows most about the current leader, or null if none is a member. A
+// cluster that expects this node comes first, because another cluster may have taken over a peer's
+// address.
 const Surveyed* FindGuide(const NodeView& self, std::span<const Surveyed> contacts) {
   const Surveyed* guide = nullptr;
   const auto rank = [&self](const NodeView& v) {
@@ -75,7 +76,7 @@ Step NextStep(const NodeView& self, std::span<const Surveyed> contacts) {
 Result<Ticket> Admit(const raft::Membership& membership, raft::NodeId leader, const NodeView& node,
                      const raft::Member* known, bool running, Entropy entropy) {
   const std::string at = AddressOf(node.self).ToString();
-  // A disk with data gives them up unasked only if this group has all its writes.
+  // A disk gives up its data without an operator only if this group has all its writes.
   if (!node.blank() && (!node.removed || node.membership.generation != membership.generation))
     return Refused(at + " is not blank");
   if (known != nullptr) {
@@ -138,7 +139,7 @@ bool HasTaken(const NodeView& self, const Ticket& ticket) {
 
 const Ticket* OfferedRecord(const NodeView& self, const NodeView& other) {
   if (!other.record || other.barred() || !CheckTicket(self, *other.record).ok()) return nullptr;
-  // Another node has the record only after the donor, so this is an older copy of the donor's disk.
+  // Others get the record only from the donor, so a donor without it is an older copy of its disk.
   return FindSeat(*other.record, self)->node == other.record->donor ? nullptr : &*other.record;
 }
 

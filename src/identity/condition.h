@@ -1,4 +1,3 @@
-// The four states in which a node refuses clients. Errors, /health and RAFT.STATUS all begin with the state's name.
 #pragma once
 
 #include <cstdint>
@@ -10,18 +9,19 @@
 
 namespace kiwi::identity {
 
-// In order of severity. A node reports the most severe state that applies.
+// The states in which a node refuses clients, in order of severity. A node reports the most severe
+// one that applies. Errors, /health and RAFT.STATUS all begin with the state's name.
 enum class State : uint8_t {
   kServing,
   kWaiting,  // The node lacks something that may arrive by itself.
-  kBlank,    // It belongs to no group.
-  kBehind,   // It or its group lacks writes that were acknowledged.
-  kBarred,   // Its group has gone on without it.
+  kBlank,  // The node belongs to no group.
+  kBehind,  // The node or its group lacks acknowledged writes.
+  kBarred,  // The group has moved on without the node.
 };
 
 std::string_view NameOf(State state);
 
-// The subcommand of kiwi-ctl that ends a state which does not pass. It is data, so that the simulator can follow it.
+// The kiwi-ctl subcommand that ends a lasting state. An enum, so that the simulator can follow it.
 enum class Advice : uint8_t { kNone, kCreate, kAdd, kReplace, kRecover };
 
 struct Condition {
@@ -36,7 +36,7 @@ struct Condition {
   bool operator==(const Condition&) const = default;
 };
 
-// Returns what follows from the disk of a node that is not blank. NextStep describes a blank one.
+// Returns the condition of a node that is not blank. NextStep gives that of a blank one.
 Condition ConditionOf(const NodeView& node);
 
 }  // namespace kiwi::identity

@@ -86,7 +86,8 @@ Result<Ticket> PlanFounding(std::span<const Surveyed> nodes, uint64_t cluster_id
   Ticket record;
   record.membership.cluster_id = cluster_id != 0 ? cluster_id : NewId(entropy);
   record.membership.shard = shard;
-  // A first generation has no rival, so a random time long ago tells it from those of other shards.
+  // A first generation competes with no other, so its time is random and long ago. That
+  // distinguishes it from those of other shards.
   record.membership.generation = NextGeneration(0, static_cast<uint32_t>(entropy()) >> 2, entropy);
   record.staged = CloneOf(*founders.front());
   for (const NodeView* const node : founders) {

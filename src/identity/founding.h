@@ -1,4 +1,3 @@
-// Makes a group of blank nodes: the first shard of a new cluster, or a further one.
 #pragma once
 
 #include <cstdint>
@@ -9,14 +8,16 @@
 
 namespace kiwi::identity {
 
-// Returns the founding record for the nodes, which must all have answered and be blank, and must include the
-// peers of their raft.initial-members. If one has a staged file, the group begins with it. Pass `cluster_id` 0 for a
-// new cluster. The errors are kBusy if a node has not answered, and otherwise kInvalidArgument.
+// Returns the founding record for the first shard of a new cluster (`cluster_id` 0), or for a
+// further shard. All nodes must have answered and be blank, and must include the peers in their
+// raft.initial-members. If one has a staged file, the group begins with it. Returns kBusy if a node
+// has not answered, and otherwise kInvalidArgument.
 Result<Ticket> PlanFounding(std::span<const Surveyed> nodes, uint64_t cluster_id, uint32_t shard,
                             Entropy entropy);
 
-// Returns ok if a stored founding record may be delivered: all founders answer, and still have the blank disks that
-// it names. A silent one may hold the cluster's data. The errors are those of PlanFounding.
+// Returns ok if a stored founding record may be delivered: all founders answer, and still have the
+// blank disks that it names. A silent founder may hold the cluster's data. Errors as for
+// PlanFounding.
 Status CheckUnspent(std::span<const Surveyed> nodes, const Ticket& record);
 
 // Makes the holders of the first seats voters, at most `voters_max` unless that is 0. All other members are learners.

@@ -16,7 +16,8 @@
 
 namespace kiwi::identity {
 
-// Returns the node's NodeView. Members greet each member to which they are not connected, and give their own view.
+// Returns the node's NodeView. Members send this, with their own view, to each member to which they
+// are not connected.
 struct Hello {
   std::optional<NodeView> from;
   bool whole_record = false;  // Asks for NodeView::record with its commands, which may be large.
@@ -31,17 +32,17 @@ struct Ask {
   static auto Fields(auto& r) { return std::tie(r.from); }
 };
 
-// Has the node take the ticket. The reply follows once that is durable, and the node then restarts.
+// Makes the node take the ticket. The node replies once that is durable, and then restarts.
 struct Adopt {
   Ticket ticket;
 
   static auto Fields(auto& r) { return std::tie(r.ticket); }
 };
 
-// Bars a disk of an earlier generation of this group. The reply follows once that is durable.
+// Bars a disk of an earlier generation of this group. The node replies once that is durable.
 struct Bar {
   raft::Membership successor;
-  // The generation that the operator has agreed to end, or 0. A disk of a later one refuses.
+  // The generation that the operator has agreed to end, or 0. A disk of a later generation refuses.
   uint64_t ended = 0;
 
   bool IsStaleFor(const NodeView& node) const {
@@ -51,14 +52,14 @@ struct Bar {
   static auto Fields(auto& r) { return std::tie(r.successor, r.ended); }
 };
 
-// A node has at most one staged file, in the format of a backup. A ticket can make it the group's data.
-//
-// Stages what the node has applied, or the checkpoint of a damaged disk. Returns the file's name.
+// Stages the node's applied state, or the checkpoint of a damaged disk, and returns the file's
+// name. A node has at most one staged file, in the format of a backup. A ticket can make it the
+// group's data.
 struct StageOwn {
   static auto Fields(auto&) { return std::tie(); }
 };
 
-// Returns the staged bytes from `offset` on, at most kStagedPieceBytes. They are empty at the end.
+// Returns at most kStagedPieceBytes of the staged file from `offset` on, and nothing at its end.
 struct ReadStaged {
   uint64_t offset = 0;
 
@@ -84,8 +85,8 @@ struct ReadShared {
   static auto Fields(auto&) { return std::tie(); }
 };
 
-// Returns the Peers that the node would have after a restart, which reads its configuration again. Fails if that, its keys
-// or a full disk would keep it from carrying out a ticket.
+// Returns the Peers that the node would have after a restart, which rereads its configuration.
+// Fails if the configuration, the keys or a full disk would keep it from carrying out a ticket.
 struct CheckRestart {
   bool needs_keys = true;  // False for a node whose data are replaced.
 
@@ -103,7 +104,7 @@ inline constexpr size_t kStagedPieceBytes = size_t{1} << 20;
 using Request = std::variant<Hello, Ask, Adopt, Bar, StageOwn, ReadStaged, WriteStaged, Waive,
                              ReadShared, CheckRestart, ReadUsers>;
 
-// Reaches nodes by their addresses. Both methods wait for the replies, each for a time that suits the request.
+// Reaches nodes by their addresses. Both methods block, with a timeout that depends on the request.
 class Nodes {
  public:
   virtual ~Nodes() = default;
@@ -119,12 +120,13 @@ class Nodes {
 // Greets the nodes, and returns their answers in the same order.
 std::vector<Surveyed> Survey(Nodes& nodes, std::span<const Address> addresses,
                              const Hello& hello = {});
-// Sends CheckRestart. The error names the address, and is kBusy if the node is silent or restarting, or else
-// kInvalidArgument.
+// Sends CheckRestart. The error names the address. It is kBusy if the node is silent or restarting,
+// and otherwise kInvalidArgument.
 Result<Peers> SurveyRestart(Nodes& nodes, const Address& address, bool needs_keys);
-// Brings a founding record to the nodes of its seats, at the addresses of `surveyed`. The first seat decides: once it has
-// the record, the group exists and this returns ok, because the founders also pass the record to each other.
-// A donor does that alone, once it has begun the generation, so that nobody gives up data before it has loaded its own.
+// Delivers a founding record to the nodes of its seats, at the addresses in `surveyed`. Succeeds
+// once the first seat has the record, because the founders also pass it to each other. If there is
+// a donor, only the donor is sent the record. It passes it on after it has begun the generation, so
+// that no node gives up its data before the donor has loaded its own.
 Status Deliver(Nodes& nodes, std::span<const Surveyed> surveyed, const Ticket& record);
 
 }  // namespace kiwi::identity

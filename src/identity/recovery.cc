@@ -19,8 +19,8 @@ bool Belongs(const NodeView& node, const raft::Membership& group) {
 
 bool HasData(const NodeView& node) { return node.disk == Disk::kIntact || node.last_index != 0; }
 
-// Returns true if the node cannot give others a snapshot without a commit: its state is distrusted, or it is stuck at a
-// record before the generation that it has begun.
+// Returns true if the node cannot send a snapshot without first committing an entry: its state is
+// distrusted, or it is stuck at a record from before the generation that it has begun.
 bool CannotShare(const NodeView& node) {
   return node.distrusted || (node.record && node.applied_index < node.membership.index);
 }
@@ -31,7 +31,7 @@ auto Rank(const NodeView& node) {
                     node.last_index, node.applied_index, node.disk == Disk::kIntact);
 }
 
-// Returns the newest membership of the group that anybody knows.
+// Returns the newest membership of the group that any node knows.
 Result<raft::Membership> NewestMembership(std::span<const Surveyed> nodes,
                                           const raft::Membership& group) {
   raft::Membership newest = group;
@@ -64,7 +64,7 @@ Result<std::vector<Surveyed>> ChooseFounders(const RecoveryRequest& request,
   const std::string why =
       silent == nodes.end() ? "" : " (" + silent->address.ToString() + ": " + silent->error + ")";
   if (founders.empty()) return Impossible("no node of the group answers" + why);
-  // A new cluster bars no disk of the old one, so the rule of a founding holds.
+  // A new cluster bars no disk of the old one, so all nodes must answer, as for a founding.
   if (group.cluster_id == 0 && silent != nodes.end())
     return Impossible("no node knows the cluster: start the others, or name a backup" + why);
   const auto chosen = [&request](const NodeView& node) {
@@ -147,7 +147,8 @@ std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
       }
       all.push_back(std::move(node));
     }
-    // The first nodes that know their group decide. If they disagree, PlanRecovery says so.
+    // The first nodes that know their group decide which it is. PlanRecovery reports a
+    // disagreement.
     const Result<raft::Membership> newest = NewestMembership(all, wanted);
     if (!newest.ok()) return all;
     wanted = *newest;
@@ -158,7 +159,7 @@ bool CanGoOn(std::span<const Surveyed> nodes, const raft::Membership& group) {
   const Result<raft::Membership> newest = NewestMembership(nodes, group);
   if (!newest.ok()) return false;
   std::set<uint64_t> able;              // Disk ids.
-  const NodeView* candidate = nullptr;  // The voter with the best log, whom no other can refuse.
+  const NodeView* candidate = nullptr;  // The voter with the best log, which no other can refuse.
   for (const Surveyed& node : nodes) {
     if (!node.view || !SameShard(node.view->membership, *newest)) continue;
     const NodeView& view = *node.view;
@@ -248,7 +249,7 @@ Result<RecoveryPlan> Recover(Nodes& nodes, const RecoveryRequest& request,
                              const RecoveryPlan& confirmed, Entropy entropy,
                              FunctionRef<Status(RecoveryPlan&)> prepare) {
   const raft::Membership& successor = confirmed.record.membership;
-  // The leader is barred last, so that it has applied all that the group has acknowledged.
+  // Bar the leader last, so that it has applied everything that the group has acknowledged.
   std::vector<Surveyed> order = confirmed.founders;
   std::ranges::stable_partition(
       order, [](const Surveyed& node) { return node.view->leader != node.view->self.id; });

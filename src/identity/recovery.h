@@ -1,12 +1,13 @@
-// Ends a generation of a group, and founds the next. This is the only procedure that may lose acknowledged writes.
+// Ends a generation of a group, and founds the next. This is the only procedure that may lose
+// acknowledged writes.
 //
 // 1. Plan. The operator sees the losses, and consents.
-// 2. Bar every disk that answers, so that the old generation acknowledges nothing more there.
-// 3. Plan again, now that the logs stand still. Stop if more would be lost.
-// 4. Deliver the founding record, to the donor, which passes it on.
+// 2. Bar every disk that answers, so that it acknowledges nothing more in the old generation.
+// 3. Plan again, now that the logs are frozen. Stop if more would be lost.
+// 4. Deliver the founding record to the donor, which passes it on.
 //
-// After an interruption the procedure begins again, with a later generation. No disk has given up its data before the
-// donor has begun the generation.
+// After an interruption the procedure starts over, with a later generation. No disk gives up its
+// data before the donor has begun the generation.
 #pragma once
 
 #include <cstdint>
@@ -28,27 +29,28 @@ enum class Source : uint8_t {
 };
 
 struct RecoveryRequest {
-  // The group, with the newest generation and members that are known from elsewhere, such as a backup or the
-  // directory of shards. With cluster id 0, the nodes must all belong to one group.
+  // The group, with the newest generation and members known from elsewhere, such as a backup or the
+  // directory of shards. With cluster id 0, all nodes must belong to one group.
   raft::Membership group;
   Source source = Source::kSurvivors;
   raft::NodeId donor = raft::kNoNode;  // The survivor that the operator has chosen, if any.
-  // Seconds since 1970. Of two recoveries that know nothing of each other, the later one prevails: its plan has listed
-  // the other's nodes as lost.
+  // Unix time in seconds. Of two recoveries that are unaware of each other, the later one wins: its
+  // plan has listed the other's nodes as lost.
   uint32_t time_s = 0;
 };
 
 struct RecoveryPlan {
-  // The newest generation that anybody knows of. If it is later than the donor's, its writes are lost.
+  // The newest generation that any node knows. If it is later than the donor's, its writes are
+  // lost.
   uint64_t ended = 0;
   // Its first seat is the donor's. Absent members stay as learners without a disk, so that the group keeps calling
   // their addresses: it bars old disks there, and admits blank ones.
   Ticket record;
   std::vector<Surveyed> founders;  // In the order of the seats.
-  // These members do not answer, or a stranger answers for them. They may still serve, and must be stopped. If
-  // nobody knows the members, these are the silent addresses, with id 0.
+  // Members that do not answer, or whose address a foreign node has. They may still be serving, and
+  // must be stopped. If no node knows the members, these are the silent addresses, with id 0.
   std::vector<raft::Member> absent;
-  // With kSurvivors, the writes that only these members have stored are lost. Ascending.
+  // With kSurvivors: writes that only these members have stored are lost. Sorted.
   std::vector<raft::NodeId> lost_with;
 };
 
@@ -56,14 +58,15 @@ struct RecoveryPlan {
 // node of another group counts as one that does not answer.
 std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
                                   const raft::Membership& group);
-// Returns true if a majority of the newest generation is intact and can go on, and no member has diverged.
+// Returns true if a majority of the newest generation is intact and can elect a leader, and no
+// member has diverged.
 bool CanGoOn(std::span<const Surveyed> nodes, const raft::Membership& group);
 // Returns kInvalidArgument if no node can be the donor.
 Result<RecoveryPlan> PlanRecovery(const RecoveryRequest& request, std::span<const Surveyed> nodes,
                                   Entropy entropy);
-// Takes the steps 2 to 4. `prepare` gets the final plan while the old disks stand still. It adds the record's commands,
-// and with kFile it stages the file at the first founder and sets its name. Returns that plan, or kBusy if the nodes have
-// changed for the worse since `confirmed`.
+// Performs steps 2 to 4. `prepare` gets the final plan while the old disks are frozen. It adds the
+// record's commands; with kFile it also stages the file at the first founder, and sets its name.
+// Returns that plan, or kBusy if it would lose more than `confirmed`.
 Result<RecoveryPlan> Recover(Nodes& nodes, const RecoveryRequest& request,
                              const RecoveryPlan& confirmed, Entropy entropy,
                              FunctionRef<Status(RecoveryPlan&)> prepare);

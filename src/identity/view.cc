@@ -42,7 +42,7 @@ bool Ticket::Valid() const {
     const raft::Member* const member = membership.Find(seat.node);
     return member != nullptr && member->incarnation != 0 && membership.HasRole(seat.node);
   };
-  // Only the member of a group of one can do without an address.
+  // Only the sole member of a group needs no address.
   const auto reachable = [this](const raft::Member& member) {
     return membership.members.size() == 1 || CheckMember(member).ok();
   };

@@ -1,4 +1,6 @@
-// The view that a node reports of itself, and the ticket that gives disks their places in a group.
+// The types of the identity rules: the view that a node reports of itself, the ticket that gives
+// disks their places in a group, and the states in which a node refuses clients. A group is the
+// Raft group of one shard.
 #pragma once
 
 #include <algorithm>
@@ -20,26 +22,26 @@ inline constexpr size_t kMembersMax = 1000;
 // The id of a new node may exceed the highest id so far by at most this much.
 inline constexpr raft::NodeId kIdStrideMax = 1'000'000;
 
-// The name of a staged file begins with this if the file is for a clone, and so belongs to no cluster.
+// Prefix of the name of a staged file that is for a clone, and so belongs to no cluster.
 inline constexpr std::string_view kClonePrefix = "clone-";
 
 // Returns 64 unpredictable bits at each call.
 using Entropy = FunctionRef<uint64_t()>;
 
-// A generation consists of a time, a counter and random bits, and a later one compares higher. The time orders two that
-// were begun without knowledge of each other. Operators see only the counter.
+// A generation consists of a time, a counter and random bits, and a later one compares higher. The
+// time orders generations that were begun independently. Operators see only the counter.
 inline constexpr int kGenerationRandomBits = 18;
 inline constexpr int kGenerationCounterBits = 14;
 inline uint64_t GenerationNumber(uint64_t generation) {
   return (generation >> kGenerationRandomBits) % (1U << kGenerationCounterBits);
 }
-// `time_s` counts from 1970. A clock that is late does no harm.
+// `time_s` is the Unix time. A slow clock does no harm.
 inline uint64_t NextGeneration(uint64_t after, uint32_t time_s, Entropy entropy) {
   const uint64_t now = uint64_t{time_s} << kGenerationCounterBits | GenerationNumber(after);
   return (std::max(after >> kGenerationRandomBits, now) + 1) << kGenerationRandomBits |
          entropy() >> (64 - kGenerationRandomBits);
 }
-// Returns a cluster id or a disk id. It is not 0, and fits a signed integer of the protocol.
+// Returns a cluster id or a disk id: not 0, and small enough for a signed RESP integer.
 inline uint64_t NewId(Entropy entropy) { return entropy() >> 1 | 1; }
 
 // The address of a node's raft.port. A node without one has port 0.
@@ -51,7 +53,7 @@ const raft::Member* FindMember(const raft::Membership& membership, const Address
 // Returns kInvalidArgument unless other nodes could reach a member with this record.
 Status CheckMember(const raft::Member& member);
 
-// Names the disk that may become a member.
+// The disk that may become member `node`.
 struct Seat {
   raft::NodeId node = raft::kNoNode;
   Address address;  // As the node announces it.
@@ -61,8 +63,9 @@ struct Seat {
   bool operator==(const Seat&) const = default;
 };
 
-// A disk becomes a member only by taking a ticket. A founding record is a ticket that begins a generation; a leader
-// issues all others. The disk then gets the id that the membership has for its node, so no ticket works twice.
+// A disk becomes a member only by taking a ticket. A founding record is a ticket that begins a
+// generation; a leader issues all others. Taking a ticket gives the disk a new id, the one in
+// `membership`, so no ticket works twice.
 struct Ticket {
   raft::Membership membership;
   std::vector<Seat> seats;
@@ -71,9 +74,9 @@ struct Ticket {
   // The name of the donor's staged file. Without one, the donor keeps its log and its disk id.
   std::string staged;
   uint64_t hash_seed = 0;  // Only for a group that begins empty.
-  // The generation begins with these commands, in their logged form. They count as committed.
+  // The generation's first commands, in their logged form. They count as committed.
   std::vector<std::vector<std::string>> commands;
-  raft::LogIndex donor_index = 0;  // A donor that keeps its log must still have so many entries.
+  raft::LogIndex donor_index = 0;  // Minimum last index of a donor that keeps its log.
 
   Ticket WithoutCommands() const {
     return {membership, seats, donor, staged, hash_seed, /*commands=*/{}, donor_index};
@@ -87,19 +90,19 @@ struct Ticket {
 };
 
 enum class Disk : uint8_t {
-  kBlank,    // It has never taken a ticket.
-  kEmpty,    // It belongs to a member that waits for its group's data, perhaps after damage.
-  kIntact,   // It has a checkpoint and a log.
-  kDamaged,  // It cannot be opened.
+  kBlank,  // has never taken a ticket
+  kEmpty,  // a member that waits for its group's data, perhaps after damage
+  kIntact,  // has a checkpoint and a log
+  kDamaged,  // cannot be opened
 };
 
 // The options that decide how a node founds or joins a group.
 struct Peers {
   std::vector<Address> listed;  // The other nodes that a blank node asks.
   Address listed_as;            // This node's own entry in that list, if it has one.
-  bool may_add = false;         // It may become a new member, instead of only replacing one.
+  bool may_add = false;  // May become a new member, and not just replace one.
   bool bootstrap = false;       // raft.bootstrap.
-  bool first = false;           // It has the lowest id in the list.
+  bool first = false;  // Has the lowest id in the list.
   bool cluster_enabled = false;
   uint64_t voters_max = 0;  // raft.replication-factor.
   bool sets_users = false;  // The configuration has a password or users.
@@ -112,28 +115,28 @@ struct Peers {
 };
 
 struct NodeView {
-  raft::Member self;  // Its incarnation is the disk id. A blank node gives its configured id.
+  raft::Member self;  // The incarnation is the disk id. A blank node gives its configured id.
   Peers peers;
   Disk disk = Disk::kBlank;
-  raft::Membership membership;  // Its cluster id is 0 if the node is blank, or too damaged to know.
+  raft::Membership membership;  // Cluster id 0 if the node is blank, or too damaged to know.
   uint64_t barred_by = 0;       // The newest generation that has superseded this disk's, or 0.
   bool removed = false;         // The group has removed this member, or has replaced its disk.
   bool maybe_short = false;     // The log may lack entries that the node has acknowledged.
   bool diverged = false;        // The node keeps committed entries that its leader lacks.
-  bool distrusted = false;      // Its state differs from the group's, although its log does not.
+  bool distrusted = false;  // The state differs from the group's, although the log does not.
   raft::NodeId leader = raft::kNoNode;
   raft::Term last_term = 0;
-  // Unless the disk is intact, that of a checkpoint that remains, or 0.
+  // If the disk is not intact: the index of a remaining checkpoint, or 0.
   raft::LogIndex last_index = 0;
   raft::LogIndex applied_index = 0;
   std::string staged;  // The name of the staged file, which is equal for equal contents.
-  // The founding record, until the group has committed something. Founders get it from each other in this way. It has
-  // its commands only for Hello::whole_record.
+  // The founding record, until the group has committed an entry. Founders pass it to each other
+  // here. Includes the commands only for Hello::whole_record.
   std::optional<Ticket> record;
-  std::optional<Address> caller;  // A member has recently called from here (IsCaller).
+  std::optional<Address> caller;  // The address of a member that has recently called (IsCaller).
   std::string damage;             // The error of a damaged disk.
   std::string shard;              // An encoded shard::ShardView, or nothing.
-  // The shard for one of whose nodes another shard has recently taken this blank node.
+  // If another shard has recently called this blank node as a member of some shard: that shard.
   uint32_t called_as = 0;
   // The entry up to which ReadUsers knows the users, or 0. After damage it may follow the checkpoint.
   raft::Term users_term = 0;
@@ -141,7 +144,7 @@ struct NodeView {
 
   bool blank() const { return disk == Disk::kBlank; }
   bool barred() const { return barred_by != 0 || removed; }
-  // Returns true if its membership cannot tell where its group is now.
+  // Returns true if the node's membership cannot tell where its group is now.
   bool adrift() const { return membership.cluster_id == 0 || barred(); }
   bool Valid() const;
   static auto Fields(auto& v) {
@@ -167,7 +170,7 @@ struct Surveyed {
   Address address;
   std::optional<NodeView> view;
   std::string error;
-  bool refused = false;  // Something runs there, but the handshake with it fails.
+  bool refused = false;  // A process listens there, but the handshake fails.
 };
 
 }  // namespace kiwi::identity

@@ -1,9 +1,9 @@
-// Knows at which addresses the other nodes can be reached, and keeps the transport's table of peers
-// up to date.
+// Tracks the addresses of the other nodes, keeps the transport's table of peers up to date, and
+// notices when the cluster has removed this node.
 //
-// The membership alone is not enough, because changing it needs a leader, and electing a leader
-// needs addresses. So each node also reports its own record to the nodes to which it connects. They
-// use the record at once, and the leader later stores it in the membership.
+// The membership alone cannot supply the addresses, because changing it needs a leader, and
+// electing a leader needs addresses. So each node also reports its own record to the nodes to which
+// it connects. They use the record at once, and the leader later stores it in the membership.
 #pragma once
 
 #include <atomic>
@@ -30,7 +30,7 @@ class AddressBook {
   // Replaces the members. A leader notifies the nodes that are no longer among them. A node that was
   // removed itself (`self_removed`) never tells others that they were removed.
   void SetMembership(const raft::Membership& membership, bool self_removed) KIWI_EXCLUDES(mu_);
-  // Disconnects from all members for good.
+  // Disconnects from all members permanently.
   void Clear() KIWI_EXCLUDES(mu_);
   // Disconnects from removed nodes once they have had time to receive the notice.
   void ExpireRemoved() KIWI_EXCLUDES(mu_);
@@ -72,15 +72,15 @@ class AddressBook {
   raft::Node* const node_;
   raft::Transport* const transport_;
   Clock* const clock_;
-  std::atomic<bool> any_newer_{false};  // It lets IsNewer skip the lock for almost all messages.
+  std::atomic<bool> any_newer_{false};  // Lets IsNewer skip the lock for almost all messages.
 
   mutable Mutex mu_;
   bool cleared_ KIWI_GUARDED_BY(mu_) = false;
   std::vector<raft::Member> members_ KIWI_GUARDED_BY(mu_);
   raft::LogIndex membership_index_ KIWI_GUARDED_BY(mu_) = 0;
-  raft::NodeId last_id_ KIWI_GUARDED_BY(mu_) = raft::kNoNode;  // No member ever had a higher id.
+  raft::NodeId last_id_ KIWI_GUARDED_BY(mu_) = raft::kNoNode;  // highest id ever used
   std::vector<raft::Member> reported_ KIWI_GUARDED_BY(mu_);
-  // These members sent their records themselves, over a stream that is still connected.
+  // Members that have sent their own records, over a stream that is still connected.
   std::set<raft::NodeId> connected_ KIWI_GUARDED_BY(mu_);
   std::vector<RemovedMember> removed_ KIWI_GUARDED_BY(mu_);
   std::vector<raft::PeerIdentity> newer_ KIWI_GUARDED_BY(mu_);

@@ -1,4 +1,3 @@
-// Sends this node's checksums of writes to the other members, and keeps their reports until they are judged.
 #pragma once
 
 #include <map>
@@ -10,7 +9,8 @@
 
 namespace kiwi::membership {
 
-// The class is thread-safe. No method waits.
+// Sends this node's checksums to the other members, and keeps their reports until they are judged.
+// Thread-safe. No method waits.
 class ChecksumExchange {
  public:
   // The transport must outlive every call.

@@ -35,7 +35,7 @@ std::map<uint64_t, size_t> ChecksumJudge::CountVotes(const ChecksumSample& own,
   return votes;
 }
 
-// The newest entry on which a majority agrees decides. Differences after it are still open.
+// The newest entry on which a majority agrees decides. Differences after it are still undecided.
 ChecksumJudge::Verdict ChecksumJudge::Judge(const std::vector<ChecksumSample>& own,
                                             const std::vector<raft::NodeId>& voters,
                                             int64_t now_ms) {
@@ -64,7 +64,7 @@ ChecksumJudge::Verdict ChecksumJudge::Judge(const std::vector<ChecksumSample>& o
 bool ChecksumJudge::NeedsRestart(const ChecksumSample& latest, int64_t now_ms) const {
   return std::ranges::any_of(reports_, [&](const auto& known) {
     const ChecksumSample& theirs = known.second.report.samples.back();
-    // A node that has not reached the later restart yet may still make it.
+    // A node that has not reached the later restart's index may still restart there by itself.
     return IsWitness(known.first, now_ms) && theirs.since != latest.since &&
            std::max(theirs.since, latest.since) <= std::min(theirs.index, latest.index);
   });

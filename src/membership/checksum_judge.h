@@ -1,5 +1,5 @@
-// Decides from the members' checksums of writes whether this node's data have diverged
-// (docs/decisions/052-divergence-checks.md). The class does no I/O, reads no clock and is not thread-safe.
+// Detects diverged data (docs/decisions/052-divergence-checks.md). Members exchange running
+// checksums of their writes, and each node compares its own with the majority's.
 #pragma once
 
 #include <cstdint>
@@ -13,10 +13,10 @@
 
 namespace kiwi::membership {
 
-// Each member sends this to all others a few times a second.
+// Sent by each member to all others a few times a second.
 struct ChecksumReport {
   bool diverged = false;                          // The sender knows that its data are wrong.
-  std::vector<keyspace::ChecksumSample> samples;  // There is at least one. The oldest comes first.
+  std::vector<keyspace::ChecksumSample> samples;  // at least one; oldest first
 
   bool Valid() const {
     return !samples.empty() && samples.size() <= keyspace::WriteChecksum::kSamplesMax;
@@ -28,7 +28,7 @@ class ChecksumJudge {
  public:
   // A silent member's report is ignored after this time.
   static constexpr int64_t kReportLifeMs = 5000;
-  // A difference may wait this long for a majority before it counts as a dispute.
+  // A difference without a majority counts as a dispute after this time.
   static constexpr int64_t kDisputeAfterMs = 2000;
 
   enum class Outcome : uint8_t {
@@ -38,19 +38,19 @@ class ChecksumJudge {
   };
   struct Verdict {
     Outcome outcome = Outcome::kAgreed;
-    raft::LogIndex index = 0;  // The values differ at this entry, unless the outcome is kAgreed.
+    raft::LogIndex index = 0;  // first differing sample, unless kAgreed
   };
 
   explicit ChecksumJudge(raft::NodeId self) : self_(self) {}
 
   // Replaces the member's last report. All times are monotonic.
   void OnReport(raft::NodeId from, ChecksumReport report, int64_t now_ms);
-  // Compares this node's samples, oldest first, with the reports. Call this several times a second.
+  // Compares this node's samples, oldest first, with the reports. Call several times a second.
   Verdict Judge(const std::vector<keyspace::ChecksumSample>& own,
                 const std::vector<raft::NodeId>& voters, int64_t now_ms);
   // Returns true if a member has restarted its checksum at another index, so that no values can be compared.
   bool NeedsRestart(const keyspace::ChecksumSample& latest, int64_t now_ms) const;
-  // Returns true if the member has reported lately, and has not diverged.
+  // Returns true if the member has reported recently, and has not diverged.
   bool IsWitness(raft::NodeId member, int64_t now_ms) const;
 
  private:

@@ -30,21 +30,21 @@ class Cluster {
           raft::StateMachine* machine, HealthCheck* health, pubsub::Pubsub* pubsub, Clock* clock);
   ~Cluster();  // Calls Stop.
 
-  // Starts to exchange messages with other nodes. Call this after the node's Start.
+  // Starts to exchange messages with other nodes. Call after the node's Start.
   Status Start();
-  // Makes all waiting calls return kAborted. Any thread may call it; it never waits.
+  // Makes all waiting calls return kAborted. Thread-safe; never waits.
   void Interrupt() { stopping_ = true; }
-  // Ends all threads. Call this before the node's Stop.
+  // Stops all threads. Call before the node's Stop.
   void Stop();
-  // Runs the periodic work of the parts. Call this a few times per second, on one thread.
+  // Runs the periodic work of the parts. Call a few times per second, on one thread.
   void Maintain();
-  // Returns how far a peer of this node's status lags behind. Any thread may call it.
+  // Returns how far a peer in NodeStatus::peers lags behind. Thread-safe.
   PeerLag LagOf(const raft::Core::PeerProgress& peer, raft::LogIndex last_index) const;
 
   PeerRouter& router() { return router_; }
   raft::Transport& transport() { return transport_; }
   raft::SnapshotTransfer& transfer() { return snapshot_transfer_; }
-  // Runs the rare tasks that may wait.
+  // The thread for rare tasks that may block.
   ServiceThread& admin() { return admin_; }
   const NodeSet& set() const { return set_; }
   MembershipManager& manager() { return manager_; }
@@ -54,7 +54,7 @@ class Cluster {
   bool has_secret() const { return !options_.transport.secrets.empty(); }
   bool removed() const { return removal_.removed(); }
   const std::atomic<bool>& stopping() const { return stopping_; }
-  // Disconnects from all members for good.
+  // Disconnects from all members permanently.
   void Disconnect() { addresses_.Clear(); }
 
  private:

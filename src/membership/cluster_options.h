@@ -1,4 +1,4 @@
-// The configuration that connects a node with its cluster.
+// The options that connect a node with its cluster.
 #pragma once
 
 #include <cstddef>
@@ -12,10 +12,10 @@
 namespace kiwi::membership {
 
 struct ClusterOptions {
-  raft::Member self;  // The node announces this record to the others.
+  raft::Member self;  // the record that this node announces
   raft::TransportOptions transport;
   raft::SnapshotTransferOptions transfer;
-  // The node tries these addresses (raft.initial-members) in turn with the recorded ones.
+  // Configured addresses (raft.initial-members), tried in turn with the recorded ones.
   std::vector<raft::PeerAddress> addresses;
   // The newest membership that is known outside the log.
   raft::Membership remembered;

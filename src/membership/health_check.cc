@@ -15,14 +15,14 @@ constexpr int64_t kFreshNs = 1000 * kNsPerMs;  // An answered probe is valid for
 constexpr int64_t kProbeIntervalNs = 250 * kNsPerMs;
 constexpr int64_t kWaitNs = 500 * kNsPerMs;  // Load balancers give up after a second.
 constexpr int64_t kReadyWaitNs = 50 * kNsPerMs;
-constexpr int64_t kPollIntervalNs = 5 * kNsPerMs;  // A renewed lease wakes nobody.
+constexpr int64_t kPollIntervalNs = 5 * kNsPerMs;  // A renewed lease sends no signal.
 constexpr int64_t kStuckSyncNs = 2000 * kNsPerMs;
 constexpr int64_t kStuckCommitNs = 2000 * kNsPerMs;
 constexpr int64_t kStuckApplyMs = 10'000;  // A script may legitimately run for seconds.
 
 }  // namespace
 
-// A probe owns itself, and is deleted when it is answered.
+// Deletes itself when it is answered.
 class HealthCheck::ReadProbe final : public raft::ReadWaiter {
  public:
   static void Start(raft::Node& node, std::shared_ptr<ProbeResults> results, int64_t now_ns) {

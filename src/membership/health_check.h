@@ -26,36 +26,36 @@ class HealthCheck {
  public:
   explicit HealthCheck(const LocalNode& local) : local_(local) {}
 
-  // Describes why this node cannot serve, or returns an empty string. It waits up to half a second for
-  // other nodes and for the applier, so threads that apply entries must not call it.
+  // Describes why this node cannot serve, or returns an empty string. Waits up to half a second for
+  // other nodes and for the applier, so a thread that applies entries must not call it.
   std::string FindFault();
-  // Describes why this node accepts no writes, as far as it knows without asking others, or returns an
-  // empty string. On the leader this includes writes that do not commit. It never waits.
+  // Describes why this node accepts no writes, as far as it knows without asking others, or returns
+  // an empty string. On the leader this includes writes that do not commit. Never waits.
   std::string FindLocalFault() const KIWI_EXCLUDES(mu_);
-  // Returns true if this node knows a leader, has caught up with it, and can do its part for a
-  // majority. /readyz shows the result. Unlike FindFault, it ignores a later lag, because load must not
-  // take all followers out of service. It waits for 50 ms at most, and only four times per second.
+  // Returns true if this node knows a leader, has caught up with it, and counts towards a majority.
+  // /readyz shows the result. Unlike FindFault, it ignores later lag, because load must not take
+  // all followers out of service. Waits at most 50 ms, and at most four times per second.
   bool IsReady() KIWI_EXCLUDES(mu_);
-  // Measures for how long commits have stalled. Call this a few times per second on the leader.
+  // Measures how long commits have stalled. Call a few times per second on the leader.
   void ObserveCommits(const raft::NodeStatus& status) KIWI_EXCLUDES(mu_);
 
-  // Returns the reply to a follower's kHealthKind request. The reply says why this node accepts no
-  // writes, if that is so. It never waits.
+  // Returns the reply to a follower's kHealthKind request, with this node's write fault, if any.
+  // Never waits.
   std::string Answer(std::string_view question) const;
-  // Handles the leader's reply. It never waits.
+  // Handles the leader's reply. Never waits.
   void OnAnswer(raft::NodeId from, std::string_view answer);
 
  private:
   static constexpr int64_t kNever = std::numeric_limits<int64_t>::min();
 
-  // Read probes share this state, because they may finish after the check is destroyed.
+  // Shared with read probes, which may finish after the check is destroyed.
   struct ProbeResults {
     Mutex mu;
     CondVar changed;
-    // The latest answered probes were sent at these monotonic times.
+    // Monotonic send times of the latest answered probes.
     int64_t read_ns KIWI_GUARDED_BY(mu) = kNever;
     int64_t write_ns KIWI_GUARDED_BY(mu) = kNever;
-    raft::NodeId write_leader KIWI_GUARDED_BY(mu) = raft::kNoNode;  // It answered the write probe.
+    raft::NodeId write_leader KIWI_GUARDED_BY(mu) = raft::kNoNode;  // the node that answered
     std::string write_fault KIWI_GUARDED_BY(mu);
   };
   class ReadProbe;
@@ -67,10 +67,10 @@ class HealthCheck {
 
   const LocalNode local_;
   const std::shared_ptr<ProbeResults> results_ = std::make_shared<ProbeResults>();
-  std::atomic<int64_t> unready_ns_{kNever};  // IsReady last found a fault at this monotonic time.
+  std::atomic<int64_t> unready_ns_{kNever};  // monotonic time of IsReady's last fault
   mutable Mutex mu_;
   int64_t asked_ns_ KIWI_GUARDED_BY(mu_) = kNever;
-  // Entries after this commit index have been waiting since the given time; 0 means that none wait.
+  // The commit index at which entries are waiting (0: none are), and since when.
   raft::LogIndex stalled_commit_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t stalled_since_ns_ KIWI_GUARDED_BY(mu_) = 0;
 };

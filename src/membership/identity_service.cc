@@ -21,7 +21,8 @@ using identity::State;
 using identity::Ticket;
 
 constexpr int64_t kGreetingIntervalNs = 200 * kNsPerMs;
-// A blank node listens for this long before it bootstraps, and remembers a caller for longer than a restart takes.
+// A blank node listens for kListenNs before it bootstraps. It remembers a caller for kCallerNs,
+// which is longer than a restart takes.
 constexpr int64_t kListenNs = 500 * kNsPerMs;
 constexpr int64_t kCallerNs = 5000 * kNsPerMs;
 constexpr int64_t kFirstTicketNs = 3000 * kNsPerMs;
@@ -62,12 +63,14 @@ std::string ClientAddresses(const NodeView& node) {
   return addresses;
 }
 
-// A pod of a set that has shrunk and grown again comes back with its volume.
+// A removed node of a set asks to join again: its pod comes back with its volume if the set shrinks
+// and grows.
 bool AsksAgain(const LocalNode& local, const NodeView& self) {
   return self.removed && local.cluster->set().enabled();
 }
 
-// A node that has lost its data may have forgotten its name, and then asks with its numeric address. The lookups block.
+// Returns the member that an asking node was, or null. A node that has lost its data may have
+// forgotten its host name, and then asks with its numeric address. The DNS lookups block.
 const raft::Member* FindAsker(const raft::Membership& membership, const NodeView& node) {
   for (const Address& address : {AddressOf(node.self), node.peers.listed_as}) {
     const raft::Member* const known = identity::FindMember(membership, address);
@@ -110,7 +113,7 @@ bool IdentityService::ExpectsRestart() const {
          (seeks_ticket_ && local_.clock->MonotonicNs() - started_ns_ < kFirstTicketNs);
 }
 
-// --- what this node is ---
+// --- This node's view ---
 
 identity::Peers IdentityService::CurrentPeers() const {
   identity::Peers peers = peers_;
@@ -171,7 +174,8 @@ void IdentityService::Maintain() {
   UpdateGate(self);
   if (!remote_ || restarting_) return;
   if (!self.blank() && !AsksAgain(local_, self)) return Greet(self);
-  // A survey holds the admin thread while a peer hangs, and each piece of a staged file would wait for one.
+  // Do not survey while a file is being staged: a hung peer would hold the admin thread, and delay
+  // each piece.
   if (local_.clock->MonotonicNs() < staging_until_ns_ || entering_.exchange(true)) return;
   const bool posted = local_.cluster->admin().Post([this] {
     if (!restarting_) (void)Enter(OwnView());
@@ -180,7 +184,7 @@ void IdentityService::Maintain() {
   if (!posted) entering_ = false;
 }
 
-// --- meeting others ---
+// --- Contact with other nodes ---
 
 void IdentityService::Greet(const NodeView& self) {
   const int64_t now_ns = local_.clock->MonotonicNs();
@@ -196,7 +200,7 @@ void IdentityService::Greet(const NodeView& self) {
   }
 }
 
-// Runs on the transport's thread. If the admin thread is too busy, the next greeting leads here again.
+// Runs on the transport's thread. If the admin thread's queue is full, the next greeting retries.
 void IdentityService::Meet(const NodeView& other) {
   const NodeView self = OwnView();
   if (identity::OfferedRecord(self, other) != nullptr) {
@@ -216,7 +220,7 @@ void IdentityService::OnCall(raft::CallMessage message, Reply reply) {
   if (!request) {
     return reply(EncodeIdentityReply(Status(StatusCode::kSerialization, "a request is malformed")));
   }
-  // Two nodes may wait for each other's views on their admin threads.
+  // Answer Hello inline, because two nodes' admin threads may be waiting for each other's views.
   if (std::holds_alternative<identity::Hello>(*request))
     return reply(EncodeIdentityReply(Serve(*request)));
   const bool posted = local_.cluster->admin().Post(
@@ -241,11 +245,11 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
   if (restarting_) return Restarting();
   if (const auto* const hello = std::get_if<identity::Hello>(&request)) {
     if (hello->from && remote_) Meet(*hello->from);
-    // A caller that sees data here tells its user that the node serves, so don't wait for the next tick.
+    // A caller that sees data here reports that the node is serving, so open the gate now.
     NodeView view = View();
     if (!local_.gate->open()) UpdateGate(view);
     if (hello->whole_record && view.record) view.record = local_.engine->identity().ticket;
-    if (restarting_) return Restarting();  // That may have been the next ticket.
+    if (restarting_) return Restarting();  // The record may already be the next ticket.
     return Encode(view);
   }
   if (const auto* const ask = std::get_if<identity::Ask>(&request)) return Admit(ask->from);
@@ -264,7 +268,7 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
   return Stage(request);
 }
 
-// --- this node's own disk ---
+// --- This node's disk ---
 
 Status IdentityService::Enter(const NodeView& self) {
   const std::vector<identity::Surveyed> contacts =
@@ -372,11 +376,12 @@ Status IdentityService::Take(const Ticket& ticket) {
   const datadir::Identity stored = local_.engine->identity();
   if (restarting_) return stored.ticket == ticket ? Status() : Restarting();
   if (identity::HasTaken(self, ticket)) return {};
-  // The next start carries the ticket out, so its options are the ones that count.
+  // The next start carries out the ticket, so check against its options.
   KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
   self.peers = start.peers;
   KIWI_RETURN_IF_ERROR(identity::CheckTicket(self, ticket));
-  // No rotation reaches a blank node, so the key that it read at its start may be retired by now.
+  // Key rotations do not reach a blank node, so the key that it read at start may be retired by
+  // now.
   if (self.blank()) local_.engine->keys().Replace(*start.keys);
   const datadir::Identity next = datadir::IdentityFor(self, local_.engine->configured_id(), ticket);
   if (next.keeps_log() && !local_.engine->log_on_disk())
@@ -385,7 +390,7 @@ Status IdentityService::Take(const Ticket& ticket) {
            "taking a ticket, restarting as a member node={} cluster={} shard={} generation={}",
            next.node_id, ticket.membership.cluster_id, ticket.membership.shard,
            identity::GenerationNumber(ticket.membership.generation));
-  // After an error the ticket may be stored nevertheless, so the node restarts in either case.
+  // The ticket may be stored even after an error, so restart in either case.
   restarting_ = true;
   local_.Retire();
   UpdateGate(self);
@@ -425,7 +430,7 @@ Result<std::string> IdentityService::Stage(const identity::Request& request) {
   return name;
 }
 
-// --- the disks of others ---
+// --- Other nodes' disks ---
 
 Result<std::string> IdentityService::Admit(const NodeView& node) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
@@ -449,7 +454,7 @@ Result<std::string> IdentityService::Admit(const NodeView& node) {
   return Encode(ticket);
 }
 
-// Logs the member of the ticket's seat, and gives the ticket the resulting membership.
+// Commits the member of the ticket's seat, and puts the resulting membership into the ticket.
 Status IdentityService::Commit(Ticket& ticket) {
   const raft::Member member = *ticket.membership.Find(ticket.seats.front().node);
   KIWI_RETURN_IF_ERROR(local_.cluster->manager().PutLearner(member));
@@ -493,7 +498,7 @@ Status IdentityService::Replace(raft::NodeId id, Address address) {
                         identity::Appoint(membership, self_.id, *node, id, kEntropy));
   KIWI_RETURN_IF_ERROR(Commit(ticket));
   const Status taken = Call(address, identity::Adopt{ticket}).status();
-  // The node may have found its address in the membership, and got a later ticket by asking.
+  // The node may have asked by itself meanwhile, and received a newer ticket.
   const raft::Membership now = local_.node().membership();
   const raft::Member* const seated = now.Find(id);
   const bool asked =

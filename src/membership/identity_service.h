@@ -1,5 +1,6 @@
-// Carries out the rules of src/identity on a running node. It serves the requests of identity/protocol.h, greets absent
-// members, lets a blank node ask or bootstrap, and closes the client gate while the disk has no authority.
+// Carries out the rules of src/identity on a running node. It serves the requests of
+// identity/protocol.h, greets absent members, lets a blank node join or bootstrap, and closes the
+// client gate while the disk has no authority.
 #pragma once
 
 #include <atomic>
@@ -20,7 +21,7 @@
 
 namespace kiwi::membership {
 
-// What a restart would read from the node's configuration.
+// The configuration that a restart would read.
 struct NextStart {
   identity::Peers peers;
   std::shared_ptr<const storage::Keyring> keys;
@@ -33,35 +34,38 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   IdentityService(const LocalNode& local, const raft::Member& self, identity::Peers peers,
                   acl::AuditLog* audit);
 
-  // Call these before Start. `view` returns NodeView::shard, given whether the disk is intact. It must not wait.
+  // Call these before Start. `view` returns NodeView::shard, given whether the disk is intact, and
+  // must not block.
   void SetShardView(std::function<std::string(bool)> view) { shard_view_ = std::move(view); }
-  // `read` fails if the configuration would stop the next start. It may wait.
+  // `read` fails if the configuration would prevent the next start. It may block.
   void SetNextStart(std::function<Result<NextStart>()> read) { next_start_ = std::move(read); }
   void SetWaiveHandler(std::function<Status()> waive) { waive_ = std::move(waive); }
   void SetSharedReader(std::function<std::string()> read) { read_shared_ = std::move(read); }
-  // Call this after the Raft node's Start, and before the transport's. `restart` asks for a clean restart of the process.
+  // Call after the Raft node's Start, and before the transport's. `restart` requests a clean
+  // restart of the process.
   void Start(std::function<void()> restart);
-  // Returns true while a new client had better wait in the backlog, because a restart would soon cut it off. That lasts
-  // at most a few seconds.
+  // Returns true while new clients should stay in the listen backlog, because a restart would soon
+  // disconnect them. This lasts at most a few seconds.
   bool ExpectsRestart() const;
-  // Call this ten times a second, on one thread. It never waits.
+  // Call ten times a second, on one thread. Never waits.
   void Maintain();
 
-  // Notes that another shard takes this blank node for one of `shard`. It never waits.
+  // Records that another shard has called this blank node as a member of `shard`. Never waits.
   void NoteCalledAs(uint32_t shard) KIWI_EXCLUDES(mu_);
 
   const raft::Member& self() const { return self_; }
-  // It never waits for the disk.
+  // Never waits for the disk.
   identity::NodeView View() const;
   // Reaches other nodes, and serves calls to this node's own address directly.
   identity::Nodes& nodes() { return *this; }
 
-  // The following methods wait for the disk and for other nodes. They have the errors of MembershipView.
+  // The following methods wait for the disk and for other nodes. They return the errors of the RAFT
+  // commands.
 
   Result<std::string> Serve(const identity::Request& request);
   // Founds a cluster of this blank node and `others`.
   Status Create(std::vector<Address> others);
-  // Makes this blank node a member of the cluster of any of the contacts. It tries for 20 s.
+  // Makes this blank node a member of the contacts' cluster. Tries for 20 s.
   Status Join(const std::vector<Address>& contacts);
   // Bars the disk of a member, and appoints the node that answers at `address`, if any. Port 0 keeps the address.
   Status Replace(raft::NodeId id, Address address);

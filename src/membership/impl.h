@@ -1,4 +1,4 @@
-// Helpers that several sources of this folder use.
+// Helpers for the sources of this folder.
 #pragma once
 
 #include <algorithm>

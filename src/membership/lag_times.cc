@@ -6,7 +6,7 @@ namespace kiwi::membership {
 
 void LagTimes::AddSample(int64_t now_ms, raft::LogIndex last_index) {
   MutexLock lock(mu_);
-  // A new leader may have cut the end of this log.
+  // A new leader may have truncated this log.
   while (!samples_.empty() && samples_.back().index > last_index) samples_.pop_back();
   if (!samples_.empty() && samples_.back().index == last_index) return;
   samples_.push_back({now_ms, last_index});

@@ -1,4 +1,3 @@
-// Records the length of the log over time, to tell how far a peer lags behind the leader.
 #pragma once
 
 #include <cstddef>
@@ -11,14 +10,15 @@
 namespace kiwi::membership {
 
 struct PeerLag {
-  int64_t entries = 0;  // It is -1 if it is unknown.
-  int64_t ms = 0;       // This is the age of the oldest entry that the peer is known to lack.
+  int64_t entries = 0;  // -1 if unknown
+  int64_t ms = 0;  // age of the oldest entry that the peer is known to lack
 };
 
-// The class is thread-safe. All times come from one monotonic clock.
+// Samples the length of the log over time, to tell how far a peer lags behind the leader.
+// Thread-safe. All times come from one monotonic clock.
 class LagTimes {
  public:
-  // Call it a few times per second. Followers call it too, because they may become the leader.
+  // Call a few times per second, also on followers, because they may become the leader.
   void AddSample(int64_t now_ms, raft::LogIndex last_index) KIWI_EXCLUDES(mu_);
   // Returns the lag of a peer of this leader. `heard_ms` is the last contact with the peer, or -1.
   PeerLag LagOf(const raft::Core::PeerProgress& peer, int64_t heard_ms, raft::LogIndex last_index,
@@ -35,7 +35,7 @@ class LagTimes {
   void DropOneSample(int64_t now_ms) KIWI_REQUIRES(mu_);
 
   mutable Mutex mu_;
-  std::vector<Sample> samples_ KIWI_GUARDED_BY(mu_);  // Both fields ascend.
+  std::vector<Sample> samples_ KIWI_GUARDED_BY(mu_);  // ascending in both fields
 };
 
 }  // namespace kiwi::membership

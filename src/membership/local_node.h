@@ -1,4 +1,4 @@
-// Bundles the parts of this server that the identity service, health checks and the RAFT commands use.
+// The parts of this server that the identity service, the health check and the RAFT commands use.
 #pragma once
 
 #include "base/clock.h"
@@ -13,7 +13,7 @@ namespace kiwi::membership {
 // The parts outlive every object that holds this struct.
 struct LocalNode {
   request::Engine* engine = nullptr;
-  Cluster* cluster = nullptr;  // It is null without a raft.port.
+  Cluster* cluster = nullptr;  // null without a raft.port
   request::ClientGate* gate = nullptr;
   const request::Dispatcher* dispatcher = nullptr;
   Clock* clock = nullptr;
@@ -21,7 +21,7 @@ struct LocalNode {
   raft::Node& node() const { return engine->node(); }
   // Returns true while the server shuts down.
   bool draining() const { return dispatcher->draining(); }
-  // Ends this node's part in its group. It never waits.
+  // Permanently ends this node's part in its cluster. Never waits.
   void Retire() const {
     node().driver().Retire();
     if (cluster != nullptr) cluster->Disconnect();

@@ -28,7 +28,7 @@ MembershipAdmin::MembershipAdmin(const LocalNode& local, const HealthCheck* heal
       identity_(identity),
       request_restart_(std::move(request_restart)) {}
 
-// --- reports ---
+// --- Reports ---
 
 commands::ClusterReport MembershipAdmin::Report(bool tls) {
   const raft::NodeStatus status = local_.node().GetStatus();
@@ -93,7 +93,7 @@ void MembershipAdmin::DescribeMembers(const raft::NodeStatus& status, bool tls,
   }
 }
 
-// --- changes ---
+// --- Changes ---
 
 Status MembershipAdmin::TransferLeader(uint64_t id) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
@@ -126,7 +126,7 @@ Status MembershipAdmin::SetAddress(uint64_t id, const Address& raft) {
 }
 
 Result<std::string> MembershipAdmin::Call(std::string_view request) {
-  // Where there is a raft port, only its secret gives this authority.
+  // With a raft port, such requests need the raft secret, so they are accepted only there.
   if (local_.cluster != nullptr) return Invalid("this node takes such requests on its raft.port");
   const std::optional<identity::Request> decoded = Decode<identity::Request>(request);
   if (!decoded) return Invalid("the request is malformed");
@@ -137,7 +137,8 @@ Status MembershipAdmin::Void(std::string_view position) {
   const std::optional<raft::RecordPosition> parsed = raft::RecordPosition::Parse(position);
   if (!parsed) return {StatusCode::kInvalidArgument, "a position has the form INDEX:RECORD"};
   KIWI_RETURN_IF_ERROR(local_.node().poison().Void(*parsed));
-  // A node without a cluster takes its users and settings from its file, which it could not at this start.
+  // A single node takes its users and settings from its file, which it could not do while it was
+  // stuck.
   if (local_.node().membership().members.size() <= 1) request_restart_();
   return {};
 }

@@ -99,7 +99,7 @@ MembershipManager::MembershipManager(const ClusterOptions* options,
       clock_(collaborators.clock),
       stopping_(*collaborators.stopping) {}
 
-// --- changes that the leader makes by itself ---
+// --- Automatic changes ---
 
 void MembershipManager::Maintain(const raft::NodeStatus& status) {
   UpdateRecords(status.membership);
@@ -124,9 +124,10 @@ std::optional<raft::Member> MembershipManager::NextUpdate(
   for (const raft::Member& record : records) {
     const raft::Member* const known = membership.Find(record.id);
     if (known == nullptr) continue;
-    // Another disk needs a ticket.
+    // A different disk must take a ticket first.
     if (known->incarnation != record.incarnation) continue;
-    // Raft would refuse the record of a node that was rolled back too late, and it would block the others.
+    // Skip a node that was downgraded below the cluster's level: Raft would refuse its record,
+    // which would block all other updates.
     if (!raft::CheckFeatureLevel(membership.FeatureLevel(), record.feature_level).ok()) continue;
     if (const raft::Member merged = Merged(*known, record); merged != *known) return merged;
   }
@@ -145,9 +146,9 @@ void MembershipManager::PromoteCaughtUp(const raft::NodeStatus& status) {
   }
 }
 
-// Silence alone is never a reason to remove a member, because it may be restarting. The size alone is
-// none either, because this node's copy of the file may be older than the member. Removing a silent
-// member cannot cost the majority.
+// Removes a member only if it is both beyond the set's size and silent. A silent member may be
+// restarting, and this node's copy of the size file may be stale. Removing a silent member cannot
+// cost the majority.
 void MembershipManager::RemoveSurplus(const raft::NodeStatus& status) {
   for (const raft::Member& member : status.membership.members) {
     if (!set_->IsSurplus(member.raft_host) || IsReachable(status, member.id)) continue;
@@ -159,7 +160,7 @@ void MembershipManager::RemoveSurplus(const raft::NodeStatus& status) {
   }
 }
 
-// --- requested changes ---
+// --- Requested changes ---
 
 Status MembershipManager::AddNode(const raft::Member& member) {
   if (!node_->is_leader()) return NotLeader();
@@ -191,7 +192,7 @@ Status MembershipManager::PromoteNode(raft::NodeId id, bool force) {
   }
   const auto peer = std::find_if(status.peers.begin(), status.peers.end(),
                                  [id](const auto& p) { return p.id == id; });
-  // A learner that has stored nothing yet does not count, although 0 is close to the end of a short log.
+  // A learner that has stored nothing does not count, even if the log is shorter than kPromoteLag.
   const bool answers = peer != status.peers.end() && peer->recently_active && peer->match > 0;
   const bool caught_up = answers && peer->match + kPromoteLag >= status.last_index;
   if (!force && !caught_up) {
@@ -269,7 +270,7 @@ Status MembershipManager::NotLeader() const {
   return {StatusCode::kNotLeader, where};
 }
 
-// --- helpers ---
+// --- Helpers ---
 
 bool MembershipManager::HasEnoughVoters(const raft::NodeStatus& status) const {
   return options_.voters_max != 0 && status.membership.voters.size() >= options_.voters_max;
@@ -290,7 +291,7 @@ size_t MembershipManager::ReachableVoters(const raft::NodeStatus& status,
   }));
 }
 
-// A new member finds the leader at the address that the membership has.
+// Updates this leader's address in the membership, where a new member will look for it.
 Status MembershipManager::RecordOwnAddress() {
   const raft::Membership membership = node_->membership();
   const raft::Member* const known = membership.Find(options_.self.id);
@@ -327,7 +328,7 @@ Status MembershipManager::ProposeAndWait(const raft::ConfChange& change) {
   });
   if (proposed.status().code() == StatusCode::kNotLeader) return NotLeader();
   KIWI_RETURN_IF_ERROR(proposed.status());
-  // A node that is stuck at a poison record applies membership changes, but its applied index stands still.
+  // A node stuck at a poison record applies membership changes without advancing its applied index.
   const auto applied = [&] {
     return node_->applied_index() >= proposed->index ||
            (node_->poison().holds() && node_->membership().index >= proposed->index);

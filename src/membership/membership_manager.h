@@ -34,8 +34,8 @@ class MembershipManager {
 
   MembershipManager(const ClusterOptions* options, const Collaborators& collaborators);
 
-  // Stores the records that members have reported, promotes learners that have caught up, and removes
-  // members that a set has dropped. Call this a few times per second on the leader. It never waits.
+  // Stores the records that members have reported, promotes learners that have caught up, and
+  // removes members that a set has dropped. Call a few times per second on the leader. Never waits.
   void Maintain(const raft::NodeStatus& status);
 
   // The following methods wait until this node has applied the change. They return kNotLeader
@@ -43,11 +43,12 @@ class MembershipManager {
 
   // Adds a learner without a disk. A blank node at its address then asks for a ticket.
   Status AddNode(const raft::Member& member);
-  // Adds a learner, or makes a member one, with the disk in `member`. The acknowledgements and votes of its old disk no
-  // longer count. Maintain promotes it later.
+  // Adds a learner, or demotes a member to one, with the disk in `member`. The acknowledgements and
+  // votes of its old disk no longer count. Maintain promotes it later.
   Status PutLearner(raft::Member member);
-  // Checks that a majority of the other voters is reachable. Asked about itself, the leader hands over and returns
-  // kNotLeader, so that the caller asks the next leader. With `force`, it goes on if the handover fails.
+  // Checks that a majority of the other voters is reachable. If `id` is the leader itself, it hands
+  // over and returns kNotLeader, so that the caller asks the next leader. With `force`, a failed
+  // handover is ignored.
   Status PrepareToLose(raft::NodeId id, bool force);
   // Makes a learner a voter, if a majority of the voters would be reachable. Without `force`, the
   // learner must have caught up, and the cluster must need another voter.

@@ -1,7 +1,3 @@
-// Describes a cluster whose nodes share one configuration and differ only by the number in their
-// host names, as the pods of a StatefulSet do (docs/decisions/069).
-//
-// A file says how many nodes there should be.
 #pragma once
 
 #include <atomic>
@@ -14,22 +10,24 @@
 namespace kiwi::membership {
 
 struct NodeSetOptions {
-  std::string host_pattern;  // It is empty if the node belongs to no set.
+  std::string host_pattern;  // empty if the node belongs to no set
   std::string size_file;
-  size_t size = 0;  // The file had this number at the start.
+  size_t size = 0;  // at start
 };
 
 // Returns kConfig unless the file holds a number from 3 to identity::kMembersMax.
 Result<size_t> ReadNodeSetSize(const std::string& path);
 
-// Thread-safe, except Refresh.
+// A cluster whose nodes share one configuration and differ only by the number in their host names,
+// like the pods of a StatefulSet (docs/decisions/069). A file says how many nodes there should be.
+// Thread-safe, except for Refresh.
 class NodeSet {
  public:
   explicit NodeSet(const NodeSetOptions& options) : options_(options), size_(options.size) {}
 
   bool enabled() const { return !options_.host_pattern.empty(); }
   size_t size() const { return size_; }
-  // Reads the file again, and keeps the size if that fails. It may wait. Call it on one thread.
+  // Rereads the file, and keeps the old size if that fails. May block. Call on one thread.
   void Refresh();
 
   // Returns true if the host fits the pattern, but its number is not below the size.
@@ -40,7 +38,7 @@ class NodeSet {
  private:
   const NodeSetOptions options_;
   std::atomic<size_t> size_;
-  std::string last_error_;  // Only Refresh uses it.
+  std::string last_error_;  // used only by Refresh
 };
 
 }  // namespace kiwi::membership

@@ -144,7 +144,7 @@ void PeerRouter::OnServiceUp(raft::NodeId peer) {
   parts_.node->proposer().Unblock();
   parts_.pubsub->OnPeerUp(peer);
   parts_.addresses->SendRecords(peer);
-  // A node that was removed while it was down has missed the leader's notice.
+  // A node that was down during its removal has missed the leader's notice.
   if (const raft::Membership now = parts_.node->membership(); WasRemoved(now, peer))
     (void)parts_.transport->SendService(peer, kRemovedKind, Encode(now));
 }

@@ -21,7 +21,7 @@ int64_t TimeoutMsOf(const identity::Request& request) {
   return whole_file ? kWholeFileMs : kRequestMs;
 }
 
-// Replies may arrive after their caller has left.
+// Shared, because replies may arrive after the caller has returned.
 struct Replies {
   Mutex mu;
   CondVar changed;

@@ -1,7 +1,3 @@
-// Detects that the cluster has removed this node, or has replaced its disk, and then retires the node.
-//
-// A removed node keeps answering until another member confirms the removal. The change may not be on
-// the others' disks yet, and after a restart they would need this node's vote.
 #pragma once
 
 #include <atomic>
@@ -15,6 +11,12 @@
 
 namespace kiwi::membership {
 
+// Detects that the cluster has removed this node, or has replaced its disk, and then retires the
+// node.
+//
+// A removed node keeps responding until another member confirms the removal. The change may not be
+// durable on the others yet, and after a restart they would need this node's vote.
+//
 // Thread-safe. No method waits. Only OnMembership and removed may be called under the node's locks.
 class RemovalDetector {
  public:

@@ -52,7 +52,8 @@ commands::ClusterState Roster::Describe(const raft::Transport* transport) const 
   cluster.own = status.id;
   cluster.term = status.term;
   cluster.replication_id = shard::PublicName(status.membership);
-  // Clients hear of the first leader's successor, even if Maintain() has not seen the first.
+  // Remember the first leader, so that clients hear of its successor even if Maintain() never saw
+  // it.
   raft::NodeId none = raft::kNoNode;
   last_leader_.compare_exchange_strong(none, status.leader);
   const raft::NodeId leader = cluster.ok ? status.leader : last_leader_.load();

@@ -15,7 +15,7 @@ namespace kiwi::membership {
 
 struct ClientAddress {
   std::string host;
-  int port = 0;  // It is 0 without a TCP port, and the TLS port if there is no other.
+  int port = 0;  // the TLS port if there is no plain one; 0 without a TCP port
   int tls_port = 0;
 };
 
@@ -32,14 +32,15 @@ class Roster {
   Roster(raft::Node* node, ClientAddress own, bool cluster_enabled, Clock* clock);
 
   bool cluster_enabled() const { return cluster_enabled_; }
-  // Any thread may call it. The ports have the meaning of those in ClientAddress.
+  // Thread-safe. The ports are as in ClientAddress.
   void SetOwnPorts(int port, int tls_port) {
     own_port_ = port;
     own_tls_port_ = tls_port;
   }
-  // Call it a few times per second, on one thread. Returns a change of the leader once, after both were known.
+  // Call a few times per second, on one thread. Returns each change from one known leader to
+  // another once.
   std::optional<LeaderChange> Maintain();
-  // Any thread may call it. `transport` is null in a node without peers.
+  // Thread-safe. `transport` is null on a node without peers.
   commands::ClusterState Describe(const raft::Transport* transport) const;
 
  private:
@@ -53,7 +54,7 @@ class Roster {
   Clock* const clock_;
   // While there is no leader, clients see the previous one as failed, as in Redis.
   mutable std::atomic<raft::NodeId> last_leader_{raft::kNoNode};
-  ClientAddress last_address_;  // Only Maintain uses this address of the last leader.
+  ClientAddress last_address_;  // of the last leader; used only by Maintain
 };
 
 }  // namespace kiwi::membership

@@ -1,11 +1,12 @@
-// The kinds of requests on the service streams between nodes. The snapshot transfer defines kind 1,
-// and pubsub/pubsub.h defines 9 and 10.
 #pragma once
 
 #include "raft/transport/transport.h"
 
 namespace kiwi::membership {
 
+// The kinds of requests on the service streams between nodes. The snapshot transfer defines kind 1,
+// and pubsub/pubsub.h defines 9 and 10.
+//
 // A follower forwards proposals to the leader.
 inline constexpr raft::ServiceKind kForwardKind = 2;
 inline constexpr raft::ServiceKind kForwardAnswerKind = kForwardKind | raft::kServiceReply;
@@ -19,7 +20,7 @@ inline constexpr raft::ServiceKind kMemberKind = 7;
 inline constexpr raft::ServiceKind kHealthKind = 8;
 // A member asks how much of the log is on the receiver's disk.
 inline constexpr raft::ServiceKind kSyncedKind = 11;
-// A member sends its latest checksums of writes (checksum_judge.h).
+// A member sends its latest checksums of writes (checksums.h).
 inline constexpr raft::ServiceKind kChecksumKind = 14;
 // A member sends a raft::PoisonReport.
 inline constexpr raft::ServiceKind kPoisonKind = 15;

@@ -1,5 +1,5 @@
-// How messages look on the wire (docs/formats.md). Each begins with its version and ends with a
-// checksum. The decoder believes no length and no count, and refuses an unknown version by name.
+// Wire format of Raft messages (docs/formats.md). A message starts with a version and ends with a
+// checksum. The decoder validates every length and count.
 #pragma once
 
 #include <string>
@@ -12,8 +12,8 @@ namespace kiwi::raft {
 
 // Appends one message to *out.
 void EncodeMessage(const Message& message, std::string* out);
-// `bytes` is exactly one message. kSerialization: a version newer than this program's;
-// kCorruption: anything else that is wrong. Payloads are copied.
+// Decodes exactly one message, and copies its payloads. Returns kSerialization for an unknown
+// format version, and kCorruption for any other defect.
 Result<Message> DecodeMessage(std::string_view bytes);
 
 }  // namespace kiwi::raft

@@ -21,8 +21,8 @@ void Erase(Nodes* nodes, NodeId id) { std::erase(*nodes, id); }
 
 Status Invalid(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
 
-// One step on the incoming half. A voter of the outgoing half that becomes a learner stays a voter
-// there until the joint configuration is left: it cannot be both at once.
+// Applies one step to the incoming half. A node cannot be both voter and learner, so a demoted
+// outgoing voter waits in learners_next until the joint configuration is left.
 void ApplyStep(const ConfChangeStep& step, Membership* conf) {
   switch (step.type) {
     case ConfChangeType::kAddVoter:
@@ -53,8 +53,7 @@ bool BeginsNewLog(const Membership& current, const Member& member) {
   return known != nullptr && known->incarnation != 0 && known->incarnation != member.incarnation;
 }
 
-// A member that has begun a new log cannot keep a vote that the old one has given, nor what it has
-// acknowledged: it comes back as a learner.
+// A member with a new log has lost its votes and acknowledgements, so it must return as a learner.
 Status CheckRecords(const Membership& current, const ConfChange& change) {
   for (const Member& member : change.members) {
     const bool begins = BeginsNewLog(current, member);
@@ -131,7 +130,7 @@ Result<Membership> WithChange(const Membership& current, const ConfChange& chang
     return simple;
   }
   for (const Member& member : change.members) {
-    // Until the joint configuration is left it would go on voting.
+    // It would keep its vote until the joint configuration is left.
     if (BeginsNewLog(current, member) && Contains(current.voters, member.id)) {
       return Invalid("a voter with a new log must become a learner in a change of its own");
     }

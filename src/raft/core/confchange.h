@@ -1,9 +1,9 @@
-// Membership changes (dissertation chapter 4) as a function from one configuration to the next.
+// Computes the configuration that follows a membership change (dissertation chapter 4).
 //
-// A change of at most one voter is applied at once (simple): the majorities of before and after
-// overlap. Any other goes through a joint configuration, in which both majorities must agree, and
-// which an empty change leaves. Every node computes the same result from the same committed change.
-// Addresses and what else is known of members change in the same way, with the roles or alone.
+// A change of at most one voter takes effect at once (a simple change), because the old and new
+// majorities overlap. Any other change enters a joint configuration, in which both majorities must
+// agree, and an empty change leaves it again. Addresses and other member records change in the same
+// way, with or without roles. Every node computes the same result from the same change.
 #pragma once
 
 #include "base/status.h"
@@ -12,17 +12,17 @@
 
 namespace kiwi::raft {
 
-// kInvalidArgument: no voter would be left, a joint configuration is entered twice or left when
-// there is none, a simple change is wanted (and allowed) for more than one voter, a node is 0, or a
-// member's record is not the change's to give. `index` and `voters_term` of the result are the
-// argument's; the caller sets them.
+// Returns kInvalidArgument if the change would leave no voter, enters a joint configuration twice,
+// leaves one that was not entered, names node 0, or carries a member record that its steps do not
+// allow. The result keeps the `index` and `voters_term` of `current`; the caller updates them.
 Result<Membership> NextMembership(const Membership& current, const ConfChange& change);
 
 // Returns kInvalidArgument, with advice for the operator, if a node that supports levels up to `supported` cannot
 // run in a cluster at the level `needed`.
 Status CheckFeatureLevel(uint64_t needed, uint64_t supported);
 
-// Lists ascending and disjoint where they must be, at least one voter unless all is empty.
+// Checks that the lists are sorted, that roles do not overlap, and that a non-empty configuration
+// has a voter.
 Status CheckMembership(const Membership& conf);
 
 }  // namespace kiwi::raft

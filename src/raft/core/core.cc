@@ -53,7 +53,7 @@ Core::Core(const CoreOptions& options, const LogReader* log)
 
 Status Core::Load(const LogReader& log) {
   KIWI_ASSIGN_OR_RETURN(const InitialState state, log.GetInitialState());
-  // Without its last term a log would look older than it is, and this node would vote for anybody.
+  // Without its last term the log would look older than it is, and this node would grant any vote.
   KIWI_RETURN_IF_ERROR(log.TermAt(log.LastIndex()).status());
   const LogIndex first = log.FirstIndex();
   const LogIndex last = log.LastIndex();
@@ -79,7 +79,7 @@ Status Core::Load(const LogReader& log) {
   conf_ = std::move(conf);
   KIWI_RETURN_IF_ERROR(ReplayConfChanges(std::max(std::min(conf_.index, applied_), first - 1) + 1));
 
-  // The only voter has nobody to recover from, and a node without a term has acknowledged nothing.
+  // A sole voter has no peer to recover from, and a node without a term has acknowledged nothing.
   const bool alone = votes_alone() && conf_entries_.empty();
   if (options_.vote_maybe_lost || (options_.log_maybe_truncated && !alone && term_ > 0))
     StartRecovery(options_.vote_maybe_lost);
@@ -108,15 +108,15 @@ Status Core::LoadHardState(HardState stored) {
   return Status::Ok();
 }
 
-// True for the only voter whose own vote rules out any other leader of its term. When this term is
-// also later than the change that left it alone, whoever did not know of that change needed its
-// vote; otherwise the leader that made the change may still be there, with a lease.
+// True if this node is the only voter, and no other node can lead in its term. The term must be
+// later than the change that left it alone: then any node that missed the change would have needed
+// this node's vote. In the change's own term, the leader that made it may still hold a lease.
 bool Core::LedAloneBefore() const {
   return votes_alone() && vote_ == id() && conf_.voters_term < term_;
 }
 
-// The stored membership may lag behind what is applied: changes between the two are made up for
-// here. Those behind what is applied are noted; the host will apply them.
+// The stored membership may lag the applied index, so this replays the changes in between. Later
+// changes are only recorded; the host will apply them.
 Status Core::ReplayConfChanges(LogIndex from) {
   KIWI_ASSIGN_OR_RETURN(const std::vector<Entry> entries, log_.ConfChanges(from));
   for (const Entry& e : entries) {
@@ -177,7 +177,7 @@ void Core::BecomeLeader() {
   own_from_ = log_.LastIndex() + 1;
   AppendOwn(EntryType::kNormal, nullptr);
   AckOwnLog();
-  round_wanted_ = true;  // followers promise nothing to a leader before its first heartbeat
+  round_wanted_ = true;  // Followers give their promises in heartbeat responses.
 }
 
 void Core::DrawElectionTimeout() {
@@ -187,7 +187,7 @@ void Core::DrawElectionTimeout() {
   election_timeout_ = timeout_base_ + static_cast<int>(random_.Below(range));
 }
 
-// Call when there is a leader, or soon will be: an earlier hurry (HurryElection) is over.
+// Call when a leader exists or is about to. Ends the short timeouts of HurryElection.
 void Core::RestartElectionTimer() {
   election_elapsed_ = 0;
   if (timeout_base_ == options_.election_ticks) return;
@@ -207,11 +207,11 @@ void Core::Tick(uint64_t count) {
     TickLeader();
     return;
   }
-  // Nobody else can become leader: there is nothing to wait for but an old lease.
+  // No other node can become leader, so only an old lease needs waiting for.
   if (votes_alone() && role_ == Role::kFollower && !LeaderMayHoldLease()) {
     return Hup(ElectionKind::kVote);
   }
-  // The first tick may come right after the timer began: one more than the timeout has to pass.
+  // The first tick may come right after the timer started, so wait one tick more.
   if (++election_elapsed_ > election_timeout_) {
     election_elapsed_ = 0;
     timeout_base_ = std::min(2 * timeout_base_, options_.election_ticks);
@@ -248,7 +248,7 @@ void Core::TickLeader() {
 // The cost of heartbeats grows with the cluster, so the leader of a large one sends them less
 // often. Two of them still fit in the shortest election timeout.
 int Core::HeartbeatInterval() const {
-  // A follower knows of no progress.
+  // progress_ is empty on a follower.
   const size_t times = 1 + (std::max<size_t>(progress_.size(), 1) - 1) / kMembersPerHeartbeat;
   const auto wanted = times * static_cast<size_t>(options_.heartbeat_ticks);
   return static_cast<int>(std::min(wanted, static_cast<size_t>(options_.election_ticks / 2)));
@@ -277,8 +277,7 @@ void Core::Send(Message message) {
       wait = !KIWI_MUTANT(kVoteBeforePersist);
       break;
     case MessageType::kHeartbeatResponse:
-      // The leader's lease counts on it: a crash must not take this node back to a time when it
-      // knew of no leader.
+      // The leader's lease relies on this response, so the term must survive a crash.
       wait = term_ != durable_term_ && !KIWI_MUTANT(kHeartbeatBeforePersist);
       break;
     case MessageType::kPreVoteResponse:
@@ -301,7 +300,7 @@ Progress* Core::FindProgress(NodeId id) {
 void Core::ReportUnreachable(NodeId id) {
   if (role_ == Role::kFollower && id == leader_) return HurryElection();
   Progress* pr = FindProgress(id);
-  // Appends under way are probably lost; the next probe finds out.
+  // Appends in flight are probably lost. The next probe will tell.
   if (role_ == Role::kLeader && pr != nullptr && pr->state == ProgressState::kReplicate) {
     pr->BecomeProbe();
   }
@@ -313,7 +312,7 @@ void Core::ReportSnapshot(NodeId id, bool success) {
   if (KIWI_MUTANT(kSnapshotFailureIgnored)) return;
   if (!success) pr->pending_snapshot = 0;
   pr->BecomeProbe();
-  // A follower that has the snapshot says so itself; one that has not is asked after a heartbeat.
+  // A follower acknowledges the snapshot by itself. Otherwise the next heartbeat triggers a probe.
   pr->probe_sent = true;
 }
 

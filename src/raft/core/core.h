@@ -41,35 +41,36 @@
 
 namespace kiwi::raft {
 
-// The longest promise that a follower gives for a lease, in real time (read_index.cc). Restarted nodes rely on it, so
-// it is no option, and no later build may lower it. It equals the default election timeout minus the default drift.
+// Longest lease promise that a follower gives, in real time (read_index.cc). Restarted nodes rely
+// on this value, so it is not an option, and later builds must not lower it. It equals the default
+// election timeout minus the default drift.
 inline constexpr uint64_t kPromiseMsMax = 450;
 
 // Nodes of one cluster may differ in all options except check_quorum.
 struct CoreOptions {
   NodeId id = kNoNode;
   int64_t tick_ms = 50;
-  // The most by which this node's clock runs faster or slower than real time.
+  // Maximum deviation of this node's clock rate from real time.
   int clock_drift_percent = 0;
-  // In ticks. Each timeout is a new random value in [election_ticks, election_ticks_end()), or less
-  // after the connection to the leader broke.
+  // Each election timeout is drawn from [election_ticks, election_ticks_end()). It is shorter after
+  // the connection to the leader has broken.
   int election_ticks = 10;
-  int election_ticks_max = 0;  // 0 stands for twice election_ticks.
-  // For clusters of up to eight nodes. Leaders of larger clusters use longer intervals, up to half
-  // of election_ticks.
+  int election_ticks_max = 0;  // 0 means twice election_ticks.
+  // Heartbeat interval for up to eight nodes. Larger clusters use longer intervals, up to half of
+  // election_ticks.
   int heartbeat_ticks = 1;
   bool pre_vote = true;
   bool check_quorum = true;
-  uint64_t max_message_bytes = 1 << 20;           // of entries in one append message
+  uint64_t max_message_bytes = 1 << 20;  // entry bytes in one append
   size_t max_inflight_messages = 256;             // per follower in replicate state
   uint64_t max_inflight_bytes = 64ULL << 20;      // per follower
-  uint64_t max_uncommitted_bytes = 256ULL << 20;  // proposals beyond are refused with kBusy
-  uint64_t max_committed_bytes = 16ULL << 20;     // of committed entries in one Ready
+  uint64_t max_uncommitted_bytes = 256ULL << 20;  // further proposals get kBusy
+  uint64_t max_committed_bytes = 16ULL << 20;  // committed bytes in one Ready
   // Limits for durable entries that stay in memory, for the applier and for followers that lag a
   // little.
   uint64_t max_tail_bytes = 1 << 20;
   size_t max_tail_entries = 1024;
-  LogIndex applied = 0;  // what the state machine already contains at start
+  LogIndex applied = 0;  // the state machine's applied index at start
   // True if the log may have lost acknowledged entries at its end, while the term and vote are intact. The node then
   // neither votes nor campaigns until it has received the entries from a leader. Ignored if the stored membership names
   // this node as the only voter: if that membership may be outdated, set vote_maybe_lost.
@@ -85,28 +86,27 @@ struct CoreOptions {
   }
 };
 
-// Tells what the host knows of its state machine.
+// The host's verdict on its own state machine.
 enum class StateTrust : uint8_t {
   kTrusted,
   kDistrusted,  // The node does not campaign. It still stores entries and votes.
-  kReplace,  // The node also asks its leader for a snapshot. It is kDistrusted once it has taken one.
+  kReplace,  // The node also requests a snapshot, and is kDistrusted after installing it.
 };
 
 class Core {
  public:
-  // `log` must outlive the node. The founders of a group start with the same stored Membership, or
-  // without roles and with an empty log. Such a node votes, but never campaigns, and begins with a
-  // snapshot. Fails if the stored state cannot be read or is inconsistent (kCorruption), or if options
-  // are out of range (kConfig). A node that lost its log must return as a learner with a new
-  // incarnation in its record, because the leader relies on what the old log acknowledged.
+  // `log` must outlive the core. Founding nodes start with the same stored Membership, or with no
+  // roles and an empty log. A node without roles votes, but never campaigns, and needs a snapshot
+  // first. Returns kCorruption if the stored state is inconsistent, kConfig for invalid options, or
+  // the log's read error. A node that lost its log must return as a learner with a new incarnation,
+  // because the leader relies on the old log's acknowledgements.
   static Result<std::unique_ptr<Core>> Create(const CoreOptions& options, const LogReader* log);
 
-  // Call once per tick of the host's monotonic clock. After a pause, first pass the missed ticks,
-  // before any other call, because leases are measured in ticks.
+  // Call once per tick of the host's monotonic clock. After a pause, pass the missed ticks before
+  // any other call, because leases are measured in ticks.
   //
-  // With `count` > 1 the host could not run for a while. The whole time counts for leases. But
-  // messages from other nodes may still be unread, so for timeouts of the leader and the other
-  // nodes at most one heartbeat interval counts.
+  // `count` > 1 means that the host was paused. Leases count the whole pause. Election and quorum
+  // timeouts count at most one heartbeat interval of it, because messages may still be unread.
   void Tick(uint64_t count = 1);
   // Starts an election at once, without waiting for the timer. In a cluster with one voter, the
   // node elects itself as soon as its vote is durable. kAborted: not a voter. kBusy: a committed
@@ -115,7 +115,7 @@ class Core {
   Status Campaign();
   // kNotLeader (also during a transfer); kBusy: too many uncommitted bytes, nothing was appended.
   Result<ProposeResult> Propose(Payload data);
-  // Returns what Propose would return now for this many bytes.
+  // Returns the status that Propose would return now for a payload of this size.
   Status CanPropose(uint64_t bytes) const;
   // kNotLeader; kBusy: the leader has committed nothing in its term yet, or another change is
   // pending; kInvalidArgument: the change is invalid, for example because no voter would remain.
@@ -133,10 +133,10 @@ class Core {
   // leads, has committed an entry of its term, and holds a lease (which is always true with one
   // voter).
   bool LeaseReadAllowed() const;
-  // While this is on, a leader with a lease answers the reads of others without asking a quorum.
+  // While enabled, a leader with a lease answers followers' reads without asking a quorum.
   void SetLeaseReads(bool on) { lease_reads_ = on; }
-  // Tick (since Create) until which LeaseReadAllowed stays true if no message arrives. 0: it is
-  // false now; kNoLimit: as long as this node is the only voter.
+  // Returns the tick (counted from Create) until which LeaseReadAllowed stays true without further
+  // messages: 0 if it is false now, kNoLimit while this node is the only voter.
   uint64_t LeaseEndTick() const;
   // Lets the only voter serve reads although it cannot store a vote or an entry: commits its durable
   // entries up to the next membership change, and grants it a lease. Call it again after that change
@@ -152,22 +152,22 @@ class Core {
   void ReportSnapshot(NodeId id, bool success);
   // A leader keeps leading; the host must transfer the leadership.
   void SetStateTrust(StateTrust trust) { state_trust_ = trust; }
-  // Makes this node a follower without a leader for good. It ignores all messages and commits nothing more, but still
-  // hands out what was committed.
+  // Permanently makes this node a follower without a leader. It ignores all messages and commits
+  // nothing more, but still hands out committed entries.
   void Retire();
-  // Commits the whole durable log of a retired node, whose group must have ended.
+  // Commits the whole durable log of a retired node. Requires that its generation has ended.
   void CommitRetired();
 
   bool HasReady() const;
   Ready TakeReady();
   void Advance(uint64_t ready_number);
-  // All Readys up to this one are durable. Late and repeated calls are harmless: a confirmation of
-  // entries that were replaced acknowledges nothing (ABA).
+  // Reports that all Readys up to this one are durable. Late and repeated calls are harmless:
+  // confirming entries that were since replaced acknowledges nothing (ABA).
   void OnPersisted(uint64_t ready_number);
-  // The state machine contains everything up to `index`.
+  // Reports that the state machine has applied everything up to `index`.
   void OnApplied(LogIndex index);
-  // Entries that the log refused with kBusy are available now, at least during this call and the
-  // next Ready.
+  // Reports that entries which the log refused with kBusy are readable, at least during this call
+  // and the next Ready.
   void OnEntriesFetched();
 
   NodeId id() const { return options_.id; }
@@ -179,15 +179,16 @@ class Core {
   LogIndex last_index() const { return log_.LastIndex(); }
   LogIndex first_index() const { return log_.FirstIndex(); }
   const Membership& membership() const { return conf_; }
-  // True while this node recovers: from a start with CoreOptions::log_maybe_truncated or vote_maybe_lost, or from the
-  // moment when a leader shows that acknowledged entries are missing. It turns false once everything that the node
-  // needs has been persisted. The host must remember it across restarts until then.
+  // True while this node is recovering. A recovery begins at start
+  // (CoreOptions::log_maybe_truncated or vote_maybe_lost), or when a leader shows that acknowledged
+  // entries are missing. It ends once the missing state is durable again. Until then the host must
+  // remember it across restarts.
   bool log_maybe_truncated() const { return recovery_.has_value(); }
   // True during a recovery that includes the term and vote.
   bool vote_maybe_lost() const { return recovery_ && recovery_->vote_lost; }
   // True while this node has committed entries that its leader lacks (divergence.cc).
   bool diverged() const { return diverged_; }
-  // Leader only: some follower needs a new snapshot that covers this index. 0: none does.
+  // Returns the index that a new snapshot must cover for some follower, or 0 if none needs one.
   LogIndex SnapshotWanted() const;
   // The first error while reading the log, or ok. After an error, no more entries are handed out to
   // be applied. The host stops the node, or calls ReadAgain once the log may be readable.
@@ -201,10 +202,10 @@ class Core {
     std::string state;     // "probe", "replicate", "snapshot", "diverged"
     bool recently_active;  // answered within the last one to two election timeouts
     bool learner;
-    LogIndex pending_snapshot;  // the one being sent to it, or 0
+    LogIndex pending_snapshot;  // index of the snapshot being sent, or 0
   };
   std::vector<PeerProgress> GetProgress() const;  // empty unless leader
-  // True if this node is the only voter and so leads without asking anybody.
+  // True if this node is the only voter.
   bool votes_alone() const;
   const std::vector<Progress>& progress() const { return progress_; }  // empty unless leader
   // The log includes the entries that are not persisted yet.
@@ -241,12 +242,12 @@ class Core {
 
   struct Recovery {
     bool vote_lost = false;
-    bool term_known = true;  // No forgotten vote can matter in this node's term or a later one.
-    uint64_t nonce = 0;      // It tells answers from those to an earlier recovery.
+    bool term_known = true;  // No forgotten vote can affect this term or a later one.
+    uint64_t nonce = 0;  // Distinguishes this recovery's responses from earlier ones.
     // The remaining fields refer to the leader of this term.
     Term term = 0;
     LogIndex matched = 0;            // This log matches the leader's up to here.
-    std::optional<LogIndex> target;  // The leader's log ended here when it answered.
+    std::optional<LogIndex> target;  // The leader's last index when it responded.
     LogIndex matched_at_request = 0;
     uint64_t retry_tick = 0;
     uint64_t backoff_ticks = 0;
@@ -302,8 +303,7 @@ class Core {
   void AppendForeign(Entry entry);
   void TruncateFrom(LogIndex index);
   void FlushAppends();
-  // `force`: send even if only the commit index is new. `entries`: false for a probe without
-  // entries.
+  // `force` sends a message even without new entries. `entries` is false for an empty probe.
   bool SendAppend(Progress& pr, bool force, bool entries = true);
   void SendSnapshot(Progress& pr);
   bool MaySend(const SnapshotMeta& snapshot) const;
@@ -340,7 +340,7 @@ class Core {
   void SetConf(Membership conf);
   void RebuildProgress();
   void AfterConfChange();
-  // Appends the change that the leader owes without being asked, if there is one.
+  // Leaves a joint configuration automatically, if that is due.
   void MaybeAppendOwnChange();
   void MaybeConfirmVoters();
   bool MayAppendChange() const;
@@ -383,26 +383,26 @@ class Core {
   Random random_;
   RaftLog log_;
   Status error_;           // first error while reading the log, since ReadAgain
-  bool fetching_ = false;  // waiting for committed entries that the log could not return at once
+  bool fetching_ = false;  // Waiting for OnEntriesFetched to apply more.
 
   Term term_ = 0;
   NodeId vote_ = kNoNode;
   LogIndex commit_ = 0;
-  LogIndex handed_out_ = 0;  // for applying
+  LogIndex handed_out_ = 0;  // last index handed out for applying
   LogIndex applied_ = 0;
   Role role_ = Role::kFollower;
   NodeId leader_ = kNoNode;
 
   Membership conf_;
-  Ring<LogIndex> conf_entries_;  // configuration changes in the log that are not applied yet
+  Ring<LogIndex> conf_entries_;  // unapplied membership changes in the log
 
   // Time, in ticks.
   uint64_t now_ = 0;
   int election_elapsed_ = 0;
   int heartbeat_elapsed_ = 0;
   int election_timeout_ = 0;
-  // Election timeouts are at least timeout_base_. This is election_ticks,
-  // but less for the first attempts after the connection to the leader broke.
+  // Lower bound of election timeouts: election_ticks, or less for the first attempts after the
+  // connection to the leader has broken.
   int timeout_base_ = options_.election_ticks;
   // Until this tick, this node neither votes nor campaigns, because a leader may hold a lease.
   uint64_t promise_end_ = 0;
@@ -424,7 +424,7 @@ class Core {
   // Index of the membership under which CommitAlone has committed the whole durable log.
   LogIndex committed_alone_ = kNoLimit;
   LogIndex own_from_ = 0;           // first entry of this term, if leader
-  uint64_t uncommitted_bytes_ = 0;  // of own entries
+  uint64_t uncommitted_bytes_ = 0;  // payload of this term's entries
   NodeId transferee_ = kNoNode;
   int transfer_elapsed_ = 0;
   bool lease_void_ = false;  // a transfer was started in this term

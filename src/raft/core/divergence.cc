@@ -1,12 +1,15 @@
-// A follower has diverged if it has committed entries that its leader lacks. Raft rules that out while disks keep their
-// promises. It happens after damage that nobody detected, such as a data directory that was put back from an older copy.
+// A follower has diverged if it has committed entries that its leader lacks. Raft rules this out as
+// long as disks keep what they have synced. It happens after undetected damage, such as a data
+// directory that was restored from an older copy.
 //
-// The follower's state machine contains the effect of those entries, and it may hold the last copy of acknowledged
-// writes. So it keeps its data, takes no entries and answers no reads, and the leader counts none of its
-// acknowledgements. Only a leader that has those entries ends this; otherwise an operator must decide.
+// The follower's state machine has applied those entries, and may hold the last copy of
+// acknowledged writes. So it keeps its data, accepts no entries and serves no reads, and the leader
+// ignores its acknowledgements. Only a leader that has those entries ends this state; otherwise an
+// operator must decide.
 //
-// Either side can detect the divergence. The follower does when a message names another term at a committed index. The
-// leader does from the follower's last committed entry, which responses and read requests name.
+// Either side can detect it. The follower notices a message with a different term at a committed
+// index. The leader checks the follower's last committed entry, which responses and read requests
+// carry.
 
 #include "raft/core/core.h"
 
@@ -28,7 +31,7 @@ bool Core::ConflictsWithCommitted(const Message& m) const {
   return false;
 }
 
-// Names this node's last committed entry in a message to the leader.
+// Adds this node's last committed entry to a message for the leader.
 void Core::AttachCommitted(Message* m) const {
   m->index = commit_;
   m->log_term = log_.TermAt(commit_).value_or(0);
@@ -50,7 +53,7 @@ void Core::HandleDiverged(const Message& m) {
 
 // --- Leader ---
 
-// Returns true if this log is known to lack a follower's committed entry. Term 0 names no entry.
+// Returns true if this log is known to lack a follower's committed entry. Term 0 means unknown.
 bool Core::LacksEntry(LogIndex index, Term term) const {
   if (term == 0) return false;
   if (index > log_.LastIndex()) return true;
@@ -72,7 +75,7 @@ void Core::OnFollowerDiverged(Progress& pr, LogIndex index, Term term) {
   Send(std::move(m));
 }
 
-// Each heartbeat response renews the leader's view, so that a late message has no lasting effect.
+// Re-evaluated on every heartbeat response, so that a late message has no lasting effect.
 void Core::CheckDivergence(Progress& pr, const Message& response) {
   pr.diverged = false;
   const bool reported = response.reject && !log_.Matches(response.index, response.log_term);

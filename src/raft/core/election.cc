@@ -7,7 +7,7 @@
 namespace kiwi::raft {
 namespace {
 
-// After the connection to the leader broke, the first election timeouts are this much shorter.
+// Divides the first election timeouts after the connection to the leader has broken.
 constexpr int kHurriedShare = 8;
 
 }  // namespace
@@ -32,18 +32,18 @@ bool Core::Promotable() const {
   return IsVoter(conf_, id()) && !log_.snapshot_pending() && !recovery_;
 }
 
-// True while a leader may serve reads on the strength of this node's silence (6.4.1).
+// True while a leader's lease may rely on this node not voting (6.4.1).
 bool Core::LeaderMayHoldLease() const {
   if (!options_.check_quorum || KIWI_MUTANT(kLeaseVoteGranted)) return false;
   return role_ == Role::kLeader || now_ < promise_end_;
 }
 
-// Call when the connection to the leader broke. This alone proves nothing: the leader may be alive,
-// and its next message ends the hurry. But if it is dead, only its lease is worth waiting for, not
-// the whole random timeout. Repeated attempts double the timeout, so they soon are as rare as ever.
+// Call when the connection to the leader breaks. The leader may be alive, and then its next message
+// restores the normal timeout. If it is dead, only its lease needs waiting for, not a whole
+// election timeout. Each failed attempt doubles the timeout until it is back to normal.
 void Core::HurryElection() {
   const bool hurried = timeout_base_ < options_.election_ticks;
-  // Without these, a node that lost only its own connection could disturb the others.
+  // Without pre-vote and check-quorum, a node that lost only its own link would disrupt the others.
   if (hurried || !options_.pre_vote || !options_.check_quorum) return;
   if (KIWI_MUTANT(kLostLinkEndsPromise)) promise_end_ = now_;
   timeout_base_ = std::max(1, options_.election_ticks / kHurriedShare);
@@ -58,7 +58,7 @@ void Core::Hup(ElectionKind kind) {
   if (role_ == Role::kLeader || !Promotable()) return;
   // A candidate votes for itself, and a promise from before a restart can outlast the election timeout.
   if (kind != ElectionKind::kTransfer && LeaderMayHoldLease()) return;
-  // A node with a committed change still to apply counts by an outdated configuration.
+  // With an unapplied committed change, this node would count votes by an outdated configuration.
   if (HasUnappliedCommittedChange() && !KIWI_MUTANT(kCampaignUnappliedChange)) return;
   StartElection(kind);
 }
@@ -118,7 +118,7 @@ void Core::CountVotes() {
   }
 }
 
-// Called when something became durable: the candidate's own vote counts from then on.
+// A candidate's own vote counts only once it is durable.
 void Core::CountOwnVote() {
   if (role_ != Role::kCandidate || durable_term_ != term_ || durable_vote_ != id()) return;
   RecordVote(id(), true);
@@ -132,9 +132,10 @@ void Core::HandleVote(const Message& m) {
   bool may = free || (!pre && vote_ == m.from) || (pre && m.term > term_) ||
              (pre && vote_ == m.from && leader_ == kNoNode);
   if (KIWI_MUTANT(kVoteTwice) && role_ != Role::kLeader) may = true;
-  // The log of a recovering node proves nothing, so it votes only for a node that must have all committed entries.
+  // A recovering node cannot compare logs, so it votes only for a candidate that must have all
+  // committed entries.
   const bool grant = may && (recovery_ ? m.in_every_quorum : log_.IsUpToDate(m.index, m.log_term));
-  if (!grant && term_ == 0) return;  // A message needs a term, and this node has lost its own.
+  if (!grant && term_ == 0) return;  // A response needs a term, and this node has lost its own.
   Message response;
   response.type = pre ? MessageType::kPreVoteResponse : MessageType::kVoteResponse;
   response.to = m.from;
@@ -151,9 +152,9 @@ void Core::HandleVote(const Message& m) {
   }
 }
 
-// A membership takes effect when it is applied, so the members it leaves may need votes of those it
-// removed until they know that it is committed; and who was removed does not campaign, however much
-// longer its log. So candidates and those who refuse them tell each other what is committed.
+// Vote requests and rejections carry the commit index. A membership takes effect only when applied,
+// so the remaining members may need votes of removed ones until they learn that the change is
+// committed. A removed node that knows this never campaigns, however long its log is.
 void Core::TellCommit(Message* m) const {
   m->commit = commit_;
   m->context = log_.TermAt(commit_).value_or(0);
@@ -212,8 +213,8 @@ Status Core::StartTransfer(NodeId target) {
   return Status::Ok();
 }
 
-// From here on the target may be elected without waiting for any lease, and nobody knows when the
-// message arrives: this term serves no more reads on its lease.
+// The target may now be elected regardless of leases, and the message may arrive at any time. So
+// this leader serves no more lease reads in this term.
 void Core::SendTimeoutNow(NodeId target) {
   lease_void_ = true;
   Message m;

@@ -63,8 +63,8 @@ void NodeInvariants::Check(const Core& core) {
   }
 }
 
-// Counted one by one, as the dissertation has it: what counts as agreed is held by more than half
-// of the voters of each half of the configuration, and nothing behind it is.
+// Checks QuorumValue by plain counting: a majority of each half of the configuration holds the
+// result, and no such majority holds the next index.
 void NodeInvariants::CheckQuorumArithmetic(const Core& core) {
   const auto match = [&core](NodeId node) -> LogIndex {
     for (const Progress& pr : core.progress_) {

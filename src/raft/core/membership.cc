@@ -1,5 +1,5 @@
 // Membership changes in the log (dissertation chapter 4). A configuration takes effect when its
-// entry is applied; one change at a time.
+// entry is applied. At most one change is pending at a time.
 #include <algorithm>
 
 #include "raft/core/confchange.h"
@@ -21,8 +21,8 @@ Result<ProposeResult> Core::ProposeConfChange(const ConfChange& change) {
     return Status(StatusCode::kNotLeader, "the leadership is being transferred");
   }
   if (!KIWI_MUTANT(kTwoConfChanges)) {
-    // A change of an earlier term may still be committed or lost until this term commits (the
-    // flaw of single-server changes found in 2015).
+    // Until this term commits an entry, a change of an earlier term may still be committed or lost
+    // (the single-server change bug found in 2015).
     if (!committed_in_term_) {
       return Status(StatusCode::kBusy, "the leader has committed nothing in its term yet");
     }
@@ -36,7 +36,7 @@ Result<ProposeResult> Core::ProposeConfChange(const ConfChange& change) {
 }
 
 Result<Membership> Core::ApplyConfChange(const ConfChange& change) {
-  // Overtaken by a snapshot while the host was applying: contained already.
+  // A snapshot that includes the change was installed while the host was applying it.
   if (conf_entries_.empty() || conf_entries_.front() > handed_out_) return conf_;
   const LogIndex index = conf_entries_.front();
   conf_entries_.pop_front();
@@ -68,7 +68,7 @@ void Core::SetConf(Membership conf) {
   });
   conf_ = std::move(conf);
   conf_changed_ = true;
-  // The lease rests on answers of a quorum of the old configuration.
+  // The lease was granted by a quorum of the old configuration.
   lease_end_ = 0;
   sent_rounds_.clear();
   for (Progress& pr : progress_) pr.promise_end = 0;
@@ -96,7 +96,7 @@ void Core::RebuildProgress() {
     } else {
       next.emplace_back(node, log_.LastIndex() + 1, options_.max_inflight_messages,
                         options_.max_inflight_bytes);
-      next.back().recently_active = true;  // until the next check of the quorum
+      next.back().recently_active = true;  // until the next quorum check
     }
     next.back().learner = Contains(conf_.learners, node);
     if (node == id()) next.back().state = ProgressState::kReplicate;
@@ -128,8 +128,9 @@ void Core::MaybeAppendOwnChange() {
     AppendOwn(EntryType::kConfChange, Encoded({}));
 }
 
-// A node counts by a membership that is at most one change old. So after one more change, which changes nothing, no
-// node counts by the previous voters any more. Two voters need that proof to recover from damage (InEveryQuorum).
+// A node's membership is at most one change out of date. So after one more (empty) change, no node
+// uses the previous voters. A cluster of two voters needs this proof to recover from damage
+// (InEveryQuorum).
 void Core::MaybeConfirmVoters() {
   if (HasTwoVoters(conf_) && conf_.voters_term != 0 && MayAppendChange())
     AppendOwn(EntryType::kConfChange, Encoded({.steps = {{ConfChangeType::kUpdate, id()}}}));
@@ -137,7 +138,7 @@ void Core::MaybeConfirmVoters() {
 
 bool Core::HasUnappliedCommittedChange() const {
   for (size_t i = 0; i < conf_entries_.size() && conf_entries_[i] <= commit_; ++i) {
-    if (conf_entries_[i] > conf_.index) return true;  // the others are a replay
+    if (conf_entries_[i] > conf_.index) return true;  // Earlier entries are replays.
   }
   return false;
 }

@@ -36,26 +36,29 @@ struct Message {
   NodeId from = kNoNode;
   NodeId to = kNoNode;
   Term term = 0;
-  // kAppend: the entry before the first one (index, log_term); kVote: the candidate's last entry; kAppendResponse
-  // with a log_term, kHeartbeatResponse, kReadIndex and kDiverged: the follower's last committed entry; kHeartbeat: the
-  // last entry that the follower has acknowledged.
+  // The entry (index, log_term) depends on the type:
+  // - kAppend: the entry before the first one;
+  // - kVote: the candidate's last entry;
+  // - kHeartbeat: the last entry that the follower has acknowledged;
+  // - kAppendResponse with a log_term, kHeartbeatResponse, kReadIndex, kDiverged: the follower's
+  //   last committed entry.
   LogIndex index = 0;
   Term log_term = 0;
   LogIndex commit = 0;
   std::vector<Entry> entries;
   SnapshotMeta snapshot;
   bool reject = false;       // in kHeartbeatResponse: the follower has diverged
-  LogIndex reject_hint = 0;  // with reject: index at which to look for agreement next
-  // Read token; heartbeat round; target of kTransferLeader; the term of the entry at `commit` in
-  // vote requests and in rejections of votes and appends; the nonce of a recovery.
+  LogIndex reject_hint = 0;  // with reject: the next index to probe
+  // Depends on the type: a read token, a heartbeat round, the target of kTransferLeader, or a
+  // recovery's nonce. In vote requests, and in rejected votes and appends: the term at `commit`.
   uint64_t context = 0;
-  // kHeartbeatResponse: the real time for which the follower helps no other node to become leader
+  // kHeartbeatResponse: real time during which the follower will not help elect another leader.
   uint64_t promise_ms = 0;
-  // kVote: part of a transfer, so the old leader's lease does not prevent the vote
+  // kVote: part of a leadership transfer, so the old leader's lease does not block the vote.
   bool force = false;
   bool in_every_quorum = false;  // kVote, kPreVote: nothing can be committed without the candidate
   bool vote_lost = false;        // kRecovery: the node may have lost its term and vote
-  bool wants_snapshot = false;   // kHeartbeatResponse: entries cannot help the node
+  bool wants_snapshot = false;  // kHeartbeatResponse: the node needs a snapshot before any entries
 };
 
 enum class ConfChangeType : uint8_t {
@@ -93,7 +96,7 @@ struct ConfChange {
   bool operator==(const ConfChange&) const = default;
 };
 
-// The payload of a kConfChange entry (docs/formats.md). The errors are those of DecodeMessage.
+// Payload of a kConfChange entry (docs/formats.md). Decoding fails like DecodeMessage.
 std::string EncodeConfChange(const ConfChange& change);
 Result<ConfChange> DecodeConfChange(std::string_view bytes);
 

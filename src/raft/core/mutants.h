@@ -103,7 +103,7 @@ enum class Mutant : uint8_t {
 #undef KIWI_RAFT_MUTANT_NAME
 };
 
-// The active bug; test programs have one thread.
+// Not atomic, because the test programs have one thread.
 inline Mutant active_mutant = Mutant::kNone;
 
 }  // namespace kiwi::raft

@@ -81,7 +81,7 @@ bool Progress::OnReject(LogIndex rejected, LogIndex hint) {
     next = std::max(match + 1, std::min(rejected, hint + 1));
     return true;
   }
-  // Only the last probe counts: earlier ones were answered or given up.
+  // Only the latest probe counts; earlier ones were answered or abandoned.
   if (next - 1 != rejected) return false;
   next = std::max(match + 1, std::min(rejected, hint + 1));
   probe_sent = false;

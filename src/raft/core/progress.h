@@ -1,8 +1,9 @@
-// Progress of one follower as its leader knows it, and how fast the leader may send to it.
+// The leader's view of one follower's log, and flow control for it. A follower is in one of three
+// states:
 //
-//   probe      the point of agreement is unknown: one append at a time
-//   replicate  it is known: appends are pipelined within a window, and next runs ahead of match
-//   snapshot   the follower needs compacted entries: nothing is sent until it has the snapshot
+//   probe      the matching index is unknown: one append at a time
+//   replicate  it is known: appends are pipelined within a window
+//   snapshot   the follower needs compacted entries: it gets none until it has a snapshot
 #pragma once
 
 #include <cstdint>
@@ -12,8 +13,7 @@
 
 namespace kiwi::raft {
 
-// Appends sent to one follower and not answered yet: the index of their last entry, and their
-// bytes.
+// Unacknowledged appends to one follower.
 class Inflights {
  public:
   Inflights(size_t max_messages, uint64_t max_bytes)
@@ -60,10 +60,10 @@ struct Progress {
   // The follower may have lost acknowledged entries. Its log now ends at `end` and must be compared
   // again.
   void OnLost(LogIndex end);
-  // The follower refused an append after `rejected` and suggests to look for agreement at `hint`.
-  // Returns false if the rejection is outdated.
+  // The follower rejected an append after index `rejected`, and suggests probing at `hint`. Returns
+  // false if the rejection is outdated.
   bool OnReject(LogIndex rejected, LogIndex hint);
-  // An append with entries up to `last` is sent (without entries: last == next - 1).
+  // Records an append with entries up to `last`. For an empty append, last == next - 1.
   void OnSend(LogIndex last, uint64_t bytes);
   bool Paused() const;
 
@@ -71,12 +71,12 @@ struct Progress {
   LogIndex match = 0;
   LogIndex next;
   ProgressState state = ProgressState::kProbe;
-  bool probe_sent = false;        // probe: one append is not answered yet
-  LogIndex pending_snapshot = 0;  // snapshot: the one being sent
+  bool probe_sent = false;  // kProbe: an append is unanswered
+  LogIndex pending_snapshot = 0;  // kSnapshot: index of the snapshot being sent
   LogIndex sent_commit = 0;       // the commit index of the last append sent
   // The follower needs a snapshot that covers this index. 0: entries are enough.
   LogIndex snapshot_from = 0;
-  bool diverged = false;  // It keeps committed entries that the leader lacks, and is sent nothing.
+  bool diverged = false;  // Has committed entries that the leader lacks, so it gets no appends.
   // The recovery with this nonce is answered once the entry at `barrier` is committed (recovery.cc). 0: none.
   uint64_t recovery_nonce = 0;
   LogIndex barrier = 0;
@@ -84,7 +84,7 @@ struct Progress {
   bool active_before = false;    // answered between the last two quorum checks
   bool learner = false;
   uint64_t acked_round = 0;  // latest heartbeat round that it answered
-  uint64_t promise_end = 0;  // the leader's tick until which it elects nobody else
+  uint64_t promise_end = 0;  // leader's tick until which it elects no other node
   Inflights inflights;
 };
 

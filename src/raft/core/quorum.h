@@ -20,11 +20,11 @@ inline size_t Majority(size_t voters) { return voters / 2 + 1; }
 uint64_t MajorityValue(std::span<const NodeId> voters, FunctionRef<uint64_t(NodeId)> value);
 VoteResult MajorityVote(std::span<const NodeId> voters, FunctionRef<Vote(NodeId)> vote);
 
-// Results for a configuration that may be joint: both halves must agree.
+// Like the above for a configuration that may be joint: both halves must agree.
 uint64_t QuorumValue(const Membership& conf, FunctionRef<uint64_t(NodeId)> value);
 VoteResult QuorumVote(const Membership& conf, FunctionRef<Vote(NodeId)> vote);
 
-// True if the ascending list contains the id.
+// `nodes` must be sorted.
 bool Contains(std::span<const NodeId> nodes, NodeId id);
 // True for voters of either half of a joint configuration.
 bool IsVoter(const Membership& conf, NodeId id);

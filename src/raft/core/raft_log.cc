@@ -44,8 +44,7 @@ bool RaftLog::IsUpToDate(LogIndex index, Term term) const {
 }
 
 LogIndex RaftLog::FindConflict(LogIndex index, Term term) const {
-  // Terms never fall along the log, so the answer can be bisected. Below the first index only the
-  // entry before it is known; there the search ends.
+  // Terms never decrease along the log, so bisect. No term is known below FirstIndex() - 1.
   LogIndex lo = FirstIndex() - 1;
   LogIndex hi = std::min(index, LastIndex());
   if (hi <= lo) return hi;

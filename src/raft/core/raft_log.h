@@ -34,7 +34,7 @@ class RaftLog {
   LogIndex FirstIndex() const;
   LogIndex LastIndex() const { return offset_ + tail_.size() - 1; }
   Term LastTerm() const { return last_term_; }
-  // Returns nothing for entries that are compacted or missing.
+  // Returns nullopt for compacted or missing entries.
   std::optional<Term> TermAt(LogIndex index) const;
   bool Matches(LogIndex index, Term term) const;
   // True if a log that ends in (index, term) is at least as up to date as this one (dissertation
@@ -56,25 +56,25 @@ class RaftLog {
   uint64_t BytesInTail(LogIndex index) const;
 
   bool HasUnpersisted() const { return next_persist_ <= LastIndex() || snapshot_to_persist_; }
-  // Moves everything that is in no batch yet into the batch `number`.
+  // Assigns everything that is not yet in a batch to the batch `number`.
   void TakeUnpersisted(uint64_t number, std::vector<Entry>* entries,
                        std::optional<SnapshotMeta>* snapshot);
   void OnPersisted(uint64_t number);
   // Index up to which everything is durable.
   LogIndex persisted() const { return persisted_; }
   Result<SnapshotMeta> Snapshot() const { return storage_->GetSnapshot(); }
-  // Only of what was durable at the start.
+  // Covers only the entries that were durable at start.
   Result<std::vector<Entry>> ConfChanges(LogIndex from) const {
     return storage_->ConfChanges(from);
   }
   bool snapshot_pending() const { return pending_snapshot_.has_value(); }
-  // Removes durable entries at or below `commit` from memory, beyond the limits.
+  // Evicts durable entries at or below `commit` from memory until the tail is within its limits.
   void TrimTail(LogIndex commit);
 
  private:
   struct Batch {
     uint64_t number = 0;
-    LogIndex last = 0;  // highest index that it proves durable
+    LogIndex last = 0;  // highest index that the batch makes durable
     LogIndex snapshot = 0;
   };
 

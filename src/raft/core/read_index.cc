@@ -1,12 +1,13 @@
 // Linearizable reads (dissertation 6.4) and the leader's lease (6.4.1).
 //
-// Heartbeats are numbered in rounds. A read is confirmed when a quorum has answered a round that
-// began after the read: nobody else was leader when the read came.
+// Heartbeats are numbered in rounds. A read is confirmed once a quorum has answered a round that
+// began after the read, which proves that no other node led when the read arrived.
 //
-// Each answer also carries a promise: the time for which the follower helps no other node to become leader. The leader
-// counts it from the moment when it sent the round, and holds a lease while the promises of a quorum last. Promises are
-// in real time, and each node allows for the drift of its own clock, so no node needs to know the options of another.
-// A node that restarts has forgotten its promise, and may have other options. So it waits for kPromiseMsMax.
+// Each answer also carries a promise: a time during which the follower will not help elect another
+// leader. The leader counts it from when it sent the round, and holds a lease while a quorum's
+// promises last. Promises are in real time, and each node allows for its own clock drift, so no
+// node needs to know another's options. A restarted node has forgotten its promise and may have
+// different options, so it waits for kPromiseMsMax.
 #include <algorithm>
 
 #include "raft/core/core.h"
@@ -17,7 +18,7 @@ namespace {
 
 constexpr size_t kMaxPendingReads = 1 << 16;
 
-// Returns a real time that a tick lasts at least, even if the clock is fast.
+// Returns the minimum real duration of a tick, allowing for a fast clock.
 uint64_t ShortestTickUs(const CoreOptions& options) {
   const int drift = KIWI_MUTANT(kPromiseIgnoresSkew) ? 0 : options.clock_drift_percent;
   return static_cast<uint64_t>(options.tick_ms * 10 * (100 - drift));
@@ -94,7 +95,7 @@ void Core::StartRound() {
     sent_rounds_.push_back({round_, now_});
   while (sent_rounds_.front().tick + LeaseTicks(kPromiseMsMax) < now_) sent_rounds_.pop_front();
   SendHeartbeats();
-  if (votes_alone()) OnRoundAnswered();  // no answer is waited for
+  if (votes_alone()) OnRoundAnswered();  // There is no response to wait for.
 }
 
 void Core::OnRoundAnswered() {
@@ -108,7 +109,7 @@ void Core::OnRoundAnswered() {
     reads_.pop_front();
   }
   lease_end_ = QuorumValue(conf_, [this](NodeId node) {
-    if (node == id()) return now_ + kPromiseMsMax;  // It outlasts every promise of a follower.
+    if (node == id()) return now_ + kPromiseMsMax;  // Outlasts any follower's promise.
     const Progress* pr = FindProgress(node);
     return pr != nullptr ? pr->promise_end : 0;
   });
@@ -146,8 +147,8 @@ uint64_t Core::LeaseTicks(uint64_t promise_ms) const {
          static_cast<uint64_t>(100 * options_.tick_ms);
 }
 
-// Every quorum is this node, and it has voted for itself since it became the only voter. So no other
-// node leads, and its next term would commit the same entries.
+// This node is the only quorum, and has voted for itself since it became the only voter. So no
+// other node leads, and its next term would commit the same entries.
 void Core::CommitAlone() {
   if (!LedAloneBefore() || recovery_ || retired_) return;
   LogIndex end = log_.persisted();
@@ -170,7 +171,7 @@ uint64_t Core::LeaseEndTick() const {
 
 bool Core::LeaseReadAllowed() const { return now_ < LeaseEndTick(); }
 
-// The leadership these reads counted on is over, or not what it was.
+// Fails all pending reads, because the leadership that they relied on has changed.
 void Core::DropReads() {
   for (; !reads_.empty(); reads_.pop_front()) {
     if (reads_.front().from == id()) dropped_tokens_.push_back(reads_.front().token);
@@ -187,7 +188,7 @@ void Core::DropReads() {
   lease_end_ = 0;
 }
 
-// A request or its answer may have been lost on the way.
+// Drops forwarded reads whose request or response may have been lost.
 void Core::ExpireForwardedReads() {
   std::erase_if(forwarded_reads_, [this](const ForwardedRead& read) {
     if (read.deadline_tick > now_) return false;
@@ -210,7 +211,8 @@ void Core::HandleReadIndexResponse(const Message& m) {
                                [&m](const ForwardedRead& read) { return read.token == m.context; });
   if (it == forwarded_reads_.end()) return;
   forwarded_reads_.erase(it);
-  // The data of a diverged node are not the leader's: the read waits for an entry of the leader.
+  // A diverged node's data differ from the leader's, so the read waits for an entry from the
+  // leader.
   read_states_.push_back({m.context, diverged() ? std::max(m.index, commit_ + 1) : m.index});
 }
 

@@ -9,7 +9,7 @@
 namespace kiwi::raft {
 namespace {
 
-// Cost of an entry for an applier, in addition to its payload.
+// Bytes charged for each entry being applied, in addition to its payload.
 constexpr uint64_t kEntryOverhead = 64;
 
 }  // namespace
@@ -17,9 +17,9 @@ constexpr uint64_t kEntryOverhead = 64;
 bool Core::HardStateChanged() const {
   if (term_ != last_hard_.term || vote_ != last_hard_.vote) return true;
   if (commit_ == last_hard_.commit) return false;
-  // A commit index alone is not worth a write: after a crash it is learnt again. But whoever has
-  // an entry durably must durably know what was committed when it was made: else a node could
-  // fall back behind a membership change that others have built on.
+  // A new commit index alone is not worth a write, because it is relearned after a crash. But it
+  // must be stored with new entries. Otherwise a restarted node could revert to a membership older
+  // than the one under which those entries were appended.
   return log_.HasUnpersisted() || conf_changed_;
 }
 
@@ -31,7 +31,7 @@ LogIndex Core::ApplicableIndex() const {
 
 bool Core::HasReady() const {
 #if defined(KIWI_RAFT_INVARIANTS) || !defined(NDEBUG)
-  NodeInvariants::Check(*this);  // every host calls this after each step
+  NodeInvariants::Check(*this);  // Hosts call HasReady after every step.
 #endif
   if (ready_taken_) return false;
   return log_.HasUnpersisted() || ApplicableIndex() > handed_out_ || HardStateChanged() ||
@@ -71,7 +71,7 @@ Ready Core::TakeReady() {
   if (persists) {
     persisting_.push_back({ready.number, term_, vote_});
   } else if (persisting_.empty() && !ready.messages_after_persist.empty()) {
-    // All that they speak of is durable already.
+    // Everything that these messages refer to is already durable.
     ready.messages.insert(ready.messages.end(),
                           std::make_move_iterator(ready.messages_after_persist.begin()),
                           std::make_move_iterator(ready.messages_after_persist.end()));
@@ -145,7 +145,7 @@ void Core::OnApplied(LogIndex index) {
     applying_bytes_ -= applying_.front().bytes;
     applying_.pop_front();
   }
-  // A change that the host passed over without ApplyConfChange is none.
+  // Forget changes that the host skipped without calling ApplyConfChange.
   while (!conf_entries_.empty() && conf_entries_.front() <= index) conf_entries_.pop_front();
   MaybeAppendOwnChange();
 }

@@ -1,5 +1,4 @@
-// Work that the core hands to its host, and results of its calls. core.h says in which order the host
-// does the work.
+// Ready, the work that the core hands to its host. core.h gives the order of that work.
 #pragma once
 
 #include <cstdint>
@@ -21,7 +20,7 @@ struct SoftState {
 
 // A read may be served once the state machine has applied `index`.
 struct ReadState {
-  uint64_t token = 0;  // as ReadIndex() returned it
+  uint64_t token = 0;  // from Core::ReadIndex()
   LogIndex index = 0;
 };
 
@@ -42,7 +41,7 @@ struct Ready {
 
 struct ProposeResult {
   Term term = 0;
-  // the proposal is lost if an entry of another term is committed at this index
+  // The proposal is lost if an entry of another term is committed at this index.
   LogIndex index = 0;
 };
 

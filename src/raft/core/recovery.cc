@@ -29,8 +29,8 @@ void Core::StartRecovery(bool vote_lost) {
   recovery_ = Recovery{.vote_lost = vote_lost, .term_known = !vote_lost, .nonce = random_.Next()};
 }
 
-// A heartbeat names the last entry that this node has acknowledged to the leader. If that entry is missing, the disk
-// has gone back in time unnoticed, and may have lost a vote as well.
+// A heartbeat carries the last entry that this node has acknowledged. If that entry is missing, the
+// disk was silently rolled back, and may have lost a vote as well.
 void Core::DetectLostEntries(const Message& heartbeat) {
   if (recovery_ || diverged() || heartbeat.index <= commit_ || KIWI_MUTANT(kLostLogUnnoticed))
     return;
@@ -39,8 +39,9 @@ void Core::DetectLostEntries(const Message& heartbeat) {
   if (!present) StartRecovery(/*vote_lost=*/true);
 }
 
-// Asks on each heartbeat until the leader answers. A late acknowledgement from before the loss can make the leader
-// skip the missing entries again, so the node also repeats the request, ever more rarely, while nothing arrives.
+// Sends a request on each heartbeat until the leader responds. A late acknowledgement from before
+// the loss can make the leader skip the missing entries again, so the request is repeated with
+// exponential backoff while no entries arrive.
 void Core::RequestRecovery() {
   if (!recovery_) return;
   Recovery& r = CurrentRecovery();
@@ -70,8 +71,9 @@ void Core::HandleRecovery(const Message& m) {
   Send(std::move(response));
 }
 
-// Appends one entry for each recovery, and returns true once the request may be answered. Even a node that knows its
-// term needs that entry: it stores the commit index with it, and so cannot fall back behind a membership change.
+// Appends one barrier entry per recovery, and returns true once the request may be answered. Even a
+// node that knows its term needs the entry: it stores the commit index with it, and so cannot
+// revert to an older membership.
 bool Core::PassBarrier(Progress& pr, const Message& request) {
   if (pr.barrier == 0 || pr.recovery_nonce != request.context) {
     if (transferee_ != kNoNode) return false;
@@ -89,7 +91,7 @@ void Core::HandleRecoveryResponse(const Message& m) {
   MaybeFinishRecovery();
 }
 
-// Returns the recovery state, without what it knew of the leaders of earlier terms.
+// Returns the recovery state, after discarding progress made under leaders of earlier terms.
 Core::Recovery& Core::CurrentRecovery() {
   if (std::exchange(recovery_->term, term_) != term_) {
     recovery_->matched = 0;
@@ -113,8 +115,9 @@ void Core::MaybeFinishRecovery() {
   if (durable && r.target && std::min(r.matched, log_.persisted()) >= *r.target) recovery_.reset();
 }
 
-// Returns true if no entry can be committed and no leader elected without this node. That holds for each of two
-// voters, unless some node may still count by the previous voters (voters_term), or already by the next ones.
+// Returns true if no entry can be committed and no leader elected without this node. This holds for
+// each of two voters, unless some node may still use the previous voters (voters_term), or already
+// the next ones.
 bool Core::InEveryQuorum() const {
   if (KIWI_MUTANT(kAnyNodeInEveryQuorum)) return true;
   const bool change_pending = !conf_entries_.empty() && conf_entries_.back() > conf_.index;

@@ -12,7 +12,7 @@ Status Core::CanPropose(uint64_t bytes) const {
   if (transferee_ != kNoNode && !KIWI_MUTANT(kProposeDuringTransfer)) {
     return Status(StatusCode::kNotLeader, "the leadership is being transferred");
   }
-  // One proposal of any size passes when nothing else waits, or it never would.
+  // Accept one proposal of any size when nothing is pending, or it would never be accepted.
   if (uncommitted_bytes_ > 0 && uncommitted_bytes_ + bytes > options_.max_uncommitted_bytes) {
     return Status(StatusCode::kBusy, "too many uncommitted bytes");
   }
@@ -35,7 +35,7 @@ LogIndex Core::AppendOwn(EntryType type, Payload data) {
   return index;
 }
 
-// The leader's own acknowledgement: of what is durable here.
+// The leader acknowledges its own durable entries.
 void Core::AckOwnLog() {
   Progress* self = FindProgress(id());
   if (self == nullptr) return;
@@ -55,7 +55,7 @@ bool Core::MaybeCommit() {
     index = QuorumValue(all, match);
   }
   if (index <= commit_) return false;
-  // Only entries of the own term commit by counting; older ones with them (3.6.2, Figure 8).
+  // Only entries of the current term commit by counting replicas (3.6.2, Figure 8).
   if (!log_.Matches(index, term_) && !KIWI_MUTANT(kCommitOldTerm)) return false;
   CommitTo(index);
   return true;
@@ -64,7 +64,7 @@ bool Core::MaybeCommit() {
 void Core::CommitTo(LogIndex index) {
   if (index <= commit_) return;
   if (role_ == Role::kLeader) {
-    // Entries of earlier terms were never counted.
+    // uncommitted_bytes_ counts only entries of this term.
     for (LogIndex i = std::max(commit_ + 1, own_from_); i <= index; ++i) {
       if (!KIWI_MUTANT(kUncommittedNeverFreed)) uncommitted_bytes_ -= log_.BytesInTail(i);
     }
@@ -77,7 +77,7 @@ void Core::CommitTo(LogIndex index) {
   }
 }
 
-// Once for each Ready: what was proposed since the last one leaves in one message a follower.
+// Called once per Ready, so that all new entries go to each follower in one message.
 void Core::FlushAppends() {
   if (!appends_wanted_) return;
   appends_wanted_ = false;
@@ -131,10 +131,10 @@ bool Core::SendAppend(Progress& pr, bool force, bool entries) {
 }
 
 void Core::SendSnapshot(Progress& pr) {
-  if (!pr.recently_active) return;  // nobody to receive it
+  if (!pr.recently_active) return;  // The follower seems to be down.
   if (log_.snapshot_pending()) return;
   auto meta = log_.Snapshot();
-  // None yet, or one being made: the next heartbeat's answer asks again.
+  // No snapshot is available yet. The next heartbeat response retries.
   if (!meta.ok()) return;
   if (!MaySend(*meta)) return RequireSnapshot(pr, std::max<LogIndex>(conf_.index, 1));
   if (meta->index < pr.snapshot_from) return;
@@ -146,8 +146,9 @@ void Core::SendSnapshot(Progress& pr) {
   Send(std::move(m));
 }
 
-// Only the donor of a group has the entries up to its first membership, which no entry holds. A follower that began with
-// an earlier snapshot would keep a membership of another group, or could be elected without those entries.
+// A generation's first membership is in no entry, and only its donor has the entries before it. A
+// follower that started from an earlier snapshot would keep the membership of another generation,
+// or could be elected without those entries.
 bool Core::MaySend(const SnapshotMeta& snapshot) const {
   const Membership& m = snapshot.membership;
   return m.cluster_id == conf_.cluster_id && m.generation == conf_.generation &&
@@ -182,7 +183,7 @@ void Core::SendHeartbeats() {
     m.to = pr.id;
     m.index = pr.match;
     m.log_term = log_.TermAt(pr.match).value_or(0);
-    // Past its match nothing is known of the follower's log.
+    // The follower's log is unknown beyond its match index.
     m.commit = KIWI_MUTANT(kHeartbeatCommitUnbounded) ? commit_ : std::min(commit_, pr.match);
     m.context = round_;
     Send(std::move(m));
@@ -224,8 +225,8 @@ void Core::AppendEntries(Message& m) {
   NoteMatch(last_new);
 }
 
-// Entries that are there already stay untouched, and so does what follows them: the message may be
-// an old one. Only a real conflict cuts the log.
+// Keeps matching entries and everything after them, because the message may be an old one. Only a
+// conflict truncates the log.
 void Core::MergeEntries(Message& m) {
   size_t known = 0;
   while (known < m.entries.size() && log_.Matches(m.entries[known].index, m.entries[known].term)) {
@@ -292,7 +293,7 @@ void Core::HandleSnapshot(const Message& m) {
   const bool replaces = AwaitsReplacement() && meta.index >= log_.LastIndex();
   if (!stale || replaces) {
     if (log_.Matches(meta.index, meta.term) && !replaces) {
-      CommitTo(meta.index);  // the entries are here: cheaper than the state
+      CommitTo(meta.index);  // The log has the entries, which is cheaper than loading state.
     } else {
       log_.Restore(meta);
       if (ReplacesState()) state_trust_ = StateTrust::kDistrusted;
@@ -327,12 +328,12 @@ void Core::HandleAppendResponse(const Message& m) {
       m.reject ? std::pair(m.commit, m.context) : std::pair(m.index, m.log_term);
   if (LacksEntry(committed, committed_term))
     return OnFollowerDiverged(*pr, committed, committed_term);
-  if (m.index > log_.LastIndex()) return;   // of a log that is not ours
-  if (m.index < pr->snapshot_from) return;  // not of the snapshot
+  if (m.index > log_.LastIndex()) return;  // The response is about another log.
+  if (m.index < pr->snapshot_from) return;  // Only the snapshot's acknowledgement counts.
   if (m.reject) {
     LogIndex hint = std::min(m.reject_hint, log_.LastIndex());
-    // The follower's last entry that may agree is of log_term: in this log, everything of a later
-    // term up to there disagrees for sure. So a term costs at most one probe.
+    // The follower's last possible match has log_term, so skip all entries of later terms. This
+    // costs at most one probe per term.
     if (m.log_term > 0) hint = log_.FindConflict(hint, m.log_term);
     if (pr->OnReject(m.index, hint)) appends_wanted_ = true;
     return;
@@ -363,10 +364,10 @@ void Core::HandleHeartbeatResponse(const Message& m) {
   pr->acked_round = std::max(pr->acked_round, m.context);
   NotePromise(*pr, m);
   CheckDivergence(*pr, m);
-  // Entries may be large and still on their way: a probe that is repeated asks without them.
+  // The entries may be large and still in transit, so a repeated probe carries none.
   const bool repeated = pr->probe_sent;
   if (!KIWI_MUTANT(kProbeStuck)) pr->probe_sent = false;
-  // An append may have been lost, perhaps the last one: nothing else would find out.
+  // Free one slot of a full window, or lost appends would block it forever.
   if (pr->state == ProgressState::kReplicate && pr->inflights.Full()) pr->inflights.FreeFirst();
   if (pr->state != ProgressState::kSnapshot && !pr->probe_sent &&
       (pr->match < log_.LastIndex() || pr->state == ProgressState::kProbe)) {

@@ -51,7 +51,7 @@ class Ring {
     head_ = 0;
   }
 
-  std::vector<T> slots_;  // its size is 0 or a power of two
+  std::vector<T> slots_;  // size is 0 or a power of two
   size_t head_ = 0;
   size_t size_ = 0;
 };

@@ -36,7 +36,7 @@ void Core::RequestReplacement() {
 void Core::HandleReplacementRequest(Progress& pr, const Message& m) {
   if (m.index < own_from_ || m.index > log_.LastIndex()) return;
   if (m.index <= m.commit) {
-    // The follower has applied all of its entries, and an idle cluster would bring it no other.
+    // The follower has applied all its entries. Append one, because an idle cluster would not.
     if (m.index == log_.LastIndex() && transferee_ == kNoNode)
       AppendOwn(EntryType::kNormal, nullptr);
     return;

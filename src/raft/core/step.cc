@@ -1,5 +1,4 @@
-// One message in. A message from outside is checked before anything believes it: no peer can make
-// the core fail.
+// Dispatches incoming messages. Each is validated first, so that no peer can crash the core.
 #include <algorithm>
 
 #include "raft/core/confchange.h"
@@ -30,7 +29,7 @@ Status Core::Check(const Message& m) const {
   if (m.from == kNoNode || m.from == id() || m.to != id())
     return Malformed("wrong sender or target");
   if (m.term == 0) return Malformed("no term");
-  // Beyond any that can be reached, and near enough to the end to overflow.
+  // Such values are unreachable, and could overflow.
   if (m.term > kCounterMax || m.index > kCounterMax || m.snapshot.index > kCounterMax) {
     return Malformed("an impossible term or index");
   }
@@ -88,11 +87,11 @@ bool Core::StepTerm(const Message& m) {
   const bool forced = m.force && m.type == MessageType::kVote;
   if (IsVoteRequest(m.type) && !forced && LeaderMayHoldLease()) return false;
   if (m.term == term_) return true;
-  // A pre-vote asks what would happen in a term that nobody has begun.
+  // A pre-vote names a term that has not begun, so it changes no term.
   if (m.type == MessageType::kPreVote) return true;
   if (m.type == MessageType::kPreVoteResponse && !m.reject) return true;
-  // Only a vote that is granted sets the timer back (3.4): else a node with a fast clock and a
-  // short log could keep the one that can win from ever asking.
+  // Only a granted vote resets the election timer (3.4). Otherwise a node with a fast clock and a
+  // short log could keep an electable node from ever campaigning.
   const bool keeps_timer = IsVoteRequest(m.type) && role_ != Role::kLeader;
   const int elapsed = election_elapsed_;
   const int timeout = election_timeout_;
@@ -104,9 +103,8 @@ bool Core::StepTerm(const Message& m) {
   return true;
 }
 
-// A node that is ahead in terms may not campaign (it is a learner, or its pre-vote fails), so it
-// must tell a leader that is behind, and candidates likewise, or they would never meet: terms may
-// rise elsewhere as fast as the candidate's does.
+// Tells a stale leader or candidate the current term. This node may be unable to campaign (it is a
+// learner, or its pre-vote fails), so the sender might otherwise never learn that term.
 void Core::HandleStaleTerm(const Message& m) {
   Message response;
   response.to = m.from;

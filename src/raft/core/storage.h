@@ -28,12 +28,12 @@ struct InitialState {
   // Directory with the state machine's checkpoints, from the last LogBatch::state_dir. Empty: the
   // directory that a new node starts with.
   std::string state_dir;
-  // The id of the disk (Member::incarnation). 0: not written yet.
+  // Disk id (Member::incarnation), or 0 if not written yet.
   uint64_t incarnation = 0;
 };
 
-// One atomic mutation of the log: afterwards all of it is durable, or none of it. It takes effect
-// in this order: snapshot, entries (which first remove conflicting ones), hard state.
+// One atomic mutation of the log. Its parts take effect in this order: snapshot, entries (which
+// first remove conflicting ones), hard state.
 struct LogBatch {
   const HardState* hard_state = nullptr;   // null: unchanged
   const Membership* membership = nullptr;  // null: unchanged
@@ -65,8 +65,7 @@ class LogReader {
   virtual Result<Term> TermAt(LogIndex index) const = 0;
   virtual LogIndex FirstIndex() const = 0;
   virtual LogIndex LastIndex() const = 0;
-  // Returns the entries from `from` on that change the membership. Unless the log overrides this, it
-  // reads all entries.
+  // Returns the membership changes from index `from` on. The default reads all entries.
   virtual Result<std::vector<Entry>> ConfChanges(LogIndex from) const;
   // Returns the most recent snapshot; its index is 0 if there is none.
   // kSnapshotTemporarilyUnavailable while one is being made.
@@ -75,11 +74,10 @@ class LogReader {
 
 class Storage : public LogReader {
  public:
-  // Applies the whole batch atomically. Durable at return if batch.sync.
-  //   kCompacted: entries begin at or below the snapshot's index and nothing of them is newer
-  //   (a batch that overlaps the compacted part is trimmed instead);
-  //   kInvalidArgument: a gap after last_index, or entries not contiguous;
-  //   kSnapshotOutOfDate: batch.snapshot's index is at or below the current snapshot's.
+  // Applies the whole batch atomically. It is durable on return if batch.sync is set. Errors:
+  // - kCompacted: all entries are at or below the snapshot's index (a partial overlap is trimmed);
+  // - kInvalidArgument: the entries leave a gap, or are not contiguous;
+  // - kSnapshotOutOfDate: batch.snapshot is not newer than the current snapshot.
   virtual Status Write(const LogBatch& batch) = 0;
   // Makes all earlier writes durable.
   virtual Status Sync() = 0;
@@ -96,7 +94,7 @@ class Storage : public LogReader {
   virtual uint64_t BytesOnDisk(LogIndex /*lo*/, LogIndex /*hi*/, uint64_t /*max_bytes*/) const {
     return 0;
   }
-  // Like Entries, but returns nothing instead of waiting for a mutation that is using the disk.
+  // Like Entries, but returns nullopt instead of waiting for a mutation that is using the disk.
   virtual std::optional<Result<std::vector<Entry>>> TryEntries(LogIndex lo, LogIndex hi,
                                                                uint64_t max_bytes) const {
     return Entries(lo, hi, max_bytes);

@@ -1,4 +1,4 @@
-// Basic types of Raft, with the usual names of the field (Ongaro's dissertation, etcd's raft).
+// Basic types of Raft, named as in Ongaro's dissertation and etcd's raft.
 #pragma once
 
 #include <cstdint>
@@ -10,7 +10,7 @@
 
 namespace kiwi::raft {
 
-using NodeId = uint64_t;  // above 0; 0 is "nobody"
+using NodeId = uint64_t;  // 0 is kNoNode
 using Term = uint64_t;
 using LogIndex = uint64_t;  // the first entry is 1
 
@@ -58,13 +58,14 @@ struct Member {
   int raft_port = 0;        // 0: it listens for no peers (a cluster of one)
   std::string client_host;  // address for clients, in redirections and CLUSTER SLOTS
   int client_port = 0;
-  // Id of the member's disk; 0: it has none yet. A new value under the same node id means that the
-  // member lost everything that it had acknowledged.
+  // Id of the member's disk, or 0 if it has none yet. A new value for the same node id means that
+  // the member has lost everything that it had acknowledged.
   uint64_t incarnation = 0;
   uint64_t feature_level = 0;  // highest level that its build supports; 0: not known yet
   int client_tls_port = 0;     // for clients that use TLS; 0: none
 
-  // Returns the port to which a client is sent; 0: none. A TLS client is never sent to a plain port.
+  // Returns the port for redirecting a client, or 0 if there is none. A TLS client is never sent to
+  // a plain port.
   int ClientPort(bool tls) const { return tls || client_port == 0 ? client_tls_port : client_port; }
   bool Valid() const;
   static auto Fields(auto& m) {
@@ -74,26 +75,26 @@ struct Member {
   bool operator==(const Member&) const = default;
 };
 
-// Members of the cluster with their roles and addresses (dissertation 4.3, joint consensus). This
-// is one record: committed changes replace all of it, and the log, each checkpoint and each
-// snapshot store all of it. Of two records, the one with the higher index is valid. Each list is
-// ascending and without duplicates.
+// Members of the cluster with their roles and addresses (dissertation 4.3, joint consensus). The
+// log, each checkpoint and each snapshot store the whole record; the copy with the highest index
+// wins. Each list is sorted and has no duplicates.
 struct Membership {
   std::vector<NodeId> voters;
   std::vector<NodeId> learners;
   std::vector<NodeId> voters_outgoing;  // not empty: in a joint configuration
   std::vector<NodeId> learners_next;    // become learners when the joint configuration is left
   bool auto_leave = false;
-  // Index of the entry whose change produced this record; 0: none (founding). Changes at or below
-  // this index are already included, and have no effect when they are replayed after a restart.
+  // Index of the entry that produced this record, or 0 at founding. Replaying a change at or below
+  // this index has no effect.
   LogIndex index = 0;
-  // Term of the entry that last changed the voters. 0: none did, or there are two and a later change has kept them.
+  // Term of the entry that last changed the voters. 0 if none did, or if there are two voters and a
+  // later change has confirmed them (Core::MaybeConfirmVoters).
   Term voters_term = 0;
-  // These three name the group, and never change within it (docs/decisions/080).
+  // These three identify the Raft group, and never change within it (docs/decisions/080).
   uint64_t cluster_id = 0;
   uint32_t shard = 1;
   uint64_t generation = 0;
-  NodeId last_id = kNoNode;     // greatest id ever used: ids of removed nodes are not used again
+  NodeId last_id = kNoNode;  // highest id ever used; ids are never reused
   std::vector<Member> members;  // records of the nodes above, as far as known
 
   const Member* Find(NodeId id) const;

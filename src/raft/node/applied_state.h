@@ -1,4 +1,3 @@
-// Publishes how far this node has applied its log.
 #pragma once
 
 #include <atomic>
@@ -8,7 +7,7 @@
 
 namespace kiwi::raft {
 
-// The class is thread-safe. Only the thread that applies entries may call the setters.
+// How far this node has applied its log. Thread-safe, but only the applier calls the setters.
 class AppliedState {
  public:
   LogIndex index() const { return index_.load(std::memory_order_acquire); }

@@ -17,17 +17,17 @@
 namespace kiwi::raft {
 namespace {
 
-// A net loop has sockets to serve, and other callers have deadlines to check.
+// Time limits for one call: a net loop has sockets to serve, and other callers have deadlines.
 constexpr int64_t kLoopApplyNs = 1'000'000;
 constexpr int64_t kWorkerApplyNs = 20'000'000;
 constexpr uint64_t kRereadBytes = 4 << 20;
 constexpr int64_t kNoBudget = std::numeric_limits<int64_t>::max();
 
-// The budget reads no clock before the second entry, because most callers find only one.
+// Reads no clock before the second entry, because most callers find only one.
 class ApplyBudget {
  public:
   explicit ApplyBudget(int64_t ns) : ns_(static_cast<uint64_t>(ns)) {}
-  // Call this before each entry.
+  // Call before each entry.
   bool Spent() {
     if (!std::exchange(any_, true)) return false;
     const uint64_t now = Ticks::Now();
@@ -41,7 +41,8 @@ class ApplyBudget {
   uint64_t since_ = 0;
 };
 
-// Ends the proposals of an entry that this node passes over. The nodes that forwarded some answer those themselves.
+// Ends the proposals of an entry that this node skips. Forwarded ones are answered by their own
+// nodes.
 void AbandonProposals(const Committed& committed) {
   if (!committed.own) return;
   for (Proposal* const proposal : committed.own->proposals)
@@ -95,7 +96,7 @@ void ApplyScheduler::ApplyFor(int64_t budget_ns, MayBlock may_block) {
       if (entries_left) break;
       applying_.pop_front();
     }
-    // The core hands out committed entries in portions, so this thread takes the next one itself.
+    // The core hands out committed entries in batches, so fetch the next one on this thread.
     PendingActions actions = parts_.driver->OnApplied(tracker_.seen());
     if (std::exchange(actions.apply, false)) apply_wanted_.store(true);
     mu_.Unlock();
@@ -113,7 +114,7 @@ bool ApplyScheduler::ApplyOne(const Committed& committed, MayBlock may_block) {
   }
   const Entry& entry = committed.entry;
   const LogIndex next = parts_.applied->index() + 1;
-  if (entry.index < next) return true;  // A snapshot has covered it.
+  if (entry.index < next) return true;  // Covered by a snapshot.
   const bool was_allowed = may_apply();
   if (entry.index > tracker_.seen()) Track(entry);
   // A membership change counts as applied even if it has removed this node.
@@ -126,7 +127,7 @@ bool ApplyScheduler::ApplyOne(const Committed& committed, MayBlock may_block) {
       !ApplyCommands(committed, may_block)) {
     return false;
   }
-  // Until the next checkpoint, each start would have to look ahead for this entry.
+  // Checkpoint now, or every restart would have to scan ahead for this void entry.
   if (entry.index == tracker_.void_index()) (void)parts_.checkpoints->Request();
   parts_.applied->SetPosition(entry.term, entry.index);
   parts_.proposer->OnApplied(entry.term);
@@ -143,7 +144,7 @@ bool ApplyScheduler::ApplyCommands(const Committed& committed, MayBlock may_bloc
   if (status.ok()) status = CheckFeatureLevel(envelope.feature_level, options_.feature_level);
   const uint64_t start = Ticks::Now();
   if (status.ok()) {
-    // An entry without a time leaves the clock as it is.
+    // An entry without a timestamp leaves the clock unchanged.
     if (envelope.time != EntryTime()) parts_.entry_clock->Observe(envelope.time);
     if (!envelope.traces.empty() && !mid_entry_) [[unlikely]]
       LogApplying(envelope, entry.index, options_.core.id);
@@ -267,7 +268,7 @@ bool ApplyScheduler::MaybeBeginCheckpoint(MayBlock may_block) {
 
 void ApplyScheduler::LookForDueWork() {
   parts_.checkpoints->RetryFailed();
-  if (!mu_.TryLock()) return;  // The holder looks between its entries.
+  if (!mu_.TryLock()) return;  // The holder checks between entries.
   const bool due = CheckpointDue() || MarkDue() || MustReread();
   mu_.Unlock();
   if (due || apply_wanted_.load()) parts_.schedule_worker();
@@ -275,7 +276,7 @@ void ApplyScheduler::LookForDueWork() {
 
 void ApplyScheduler::RequestCheckpoint(MayBlock may_block) {
   (void)parts_.checkpoints->Request();
-  // Another holder of the lock may have looked for the last time already.
+  // If another thread holds the lock, it may already have made its last check.
   if (may_block == MayBlock::kNo || !mu_.TryLock()) return parts_.schedule_worker();
   MaybeBeginCheckpoint(MayBlock::kYes);
   mu_.Unlock();

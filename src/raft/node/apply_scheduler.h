@@ -1,9 +1,10 @@
 // Applies committed entries in order, and begins checkpoints between them.
 //
-// The applier is a lock, not a thread. Any thread may take it for a bounded time, but a thread that may not block
-// applies only fast entries and leaves the others to a worker.
+// The applier is a lock, not a thread. Any thread may take it for a bounded time, but a thread that
+// must not block applies only fast entries and leaves the others to a worker.
 //
-// While the PoisonTracker forbids applying, the scheduler passes over commands, and later reads them from the log again.
+// While the PoisonTracker forbids applying, the scheduler skips commands. It reads them from the
+// log again afterwards.
 #pragma once
 
 #include <atomic>
@@ -27,7 +28,7 @@
 
 namespace kiwi::raft {
 
-// The class is thread-safe. Its lock is taken before those of the driver and the proposer.
+// Thread-safe. Its lock is taken before the driver's and the proposer's.
 class ApplyScheduler {
  public:
   // All of these must outlive the scheduler.
@@ -40,28 +41,28 @@ class ApplyScheduler {
     Checkpointer* checkpoints = nullptr;
     Proposer* proposer = nullptr;
     RaftDriver* driver = nullptr;
-    std::function<void()> schedule_worker;  // This asks a worker to call ApplyCommitted soon.
+    std::function<void()> schedule_worker;  // Asks a worker to call ApplyCommitted soon.
   };
 
   ApplyScheduler(const NodeOptions& options, Parts parts)
       : options_(options), parts_(std::move(parts)) {}
 
-  // Call this once the driver is open, before all other methods. Fails if the mark cannot be stored.
+  // Call after RaftDriver::Open, before any other method. Fails if the apply mark cannot be stored.
   Status Open() KIWI_EXCLUDES(mu_);
-  // Applies committed entries for a bounded time, unless another thread does so already.
+  // Applies committed entries for a bounded time, unless another thread is already applying.
   void ApplyCommitted(MayBlock may_block) KIWI_EXCLUDES(mu_);
-  // Applies all entries that are committed by now, and waits for another thread that applies them.
+  // Applies all entries committed so far, waiting for another applying thread if necessary.
   void ApplyAll() KIWI_EXCLUDES(mu_);
-  // Calls `run` while no entry is applied, unless another thread is applying. It may block.
+  // Calls `run` between two entries, or does nothing if another thread is applying. May block.
   void TryBetweenEntries(FunctionRef<void()> run) KIWI_EXCLUDES(mu_);
 
   // Begins a checkpoint as soon as possible, and returns at once.
   void RequestCheckpoint(MayBlock may_block = MayBlock::kYes) KIWI_EXCLUDES(mu_);
-  // Waits for the result of a checkpoint that begins after this call. Returns kAborted soon after `given_up` is set or
-  // the node stops; the checkpoint itself goes on.
+  // Waits for the result of a checkpoint that begins after this call. Returns kAborted soon after
+  // `given_up` is set or the node stops; the checkpoint itself continues.
   Status WaitCheckpoint(const std::atomic<bool>& given_up = std::atomic<bool>(false))
       KIWI_EXCLUDES(mu_);
-  // Call this a few times a second, because an idle node would never notice that a checkpoint or a mark is due.
+  // Call a few times a second, so that an idle node notices when a checkpoint or a mark is due.
   void LookForDueWork() KIWI_EXCLUDES(mu_);
 
   const metrics::HistogramCell<metrics::CoarseBuckets>& apply_times() const { return apply_times_; }
@@ -79,20 +80,20 @@ class ApplyScheduler {
   bool MarkDue() const KIWI_REQUIRES(mu_);
   Status StoreMark() KIWI_REQUIRES(mu_);
   bool may_apply() const KIWI_REQUIRES(mu_) { return mark_stored_ && tracker_.may_apply(); }
-  // Returns true if the next entry to apply was passed over.
+  // Returns true if the next entry to apply was skipped earlier.
   bool MustReread() const KIWI_REQUIRES(mu_);
   void Reread() KIWI_REQUIRES(mu_);
 
   const NodeOptions& options_;
   const Parts parts_;
   std::atomic<bool> apply_wanted_{
-      false};  // The lock's holder checks this after releasing the lock.
-  metrics::HistogramCell<metrics::CoarseBuckets> apply_times_;  // Only the lock's holder writes it.
+      false};  // Checked by the holder of mu_ after it unlocks.
+  metrics::HistogramCell<metrics::CoarseBuckets> apply_times_;  // Written only under mu_.
 
   Mutex mu_;
   std::deque<Committed> applying_ KIWI_GUARDED_BY(mu_);
   bool mid_entry_ KIWI_GUARDED_BY(mu_) =
-      false;  // A net loop has left the first entry half applied.
+      false;  // A net loop left the first entry half applied.
   PoisonTracker tracker_ KIWI_GUARDED_BY(mu_);
   bool mark_stored_ KIWI_GUARDED_BY(mu_) = false;
   Checkpointer::Growth since_checkpoint_ KIWI_GUARDED_BY(mu_);

@@ -7,7 +7,7 @@ namespace kiwi::raft {
 void CheckpointPacer::Update(uint64_t saved_bytes, uint64_t log_bytes) {
   saved_bytes_ = saved_bytes;
   log_bytes_ = log_bytes;
-  // The compaction after the previous checkpoint may come after this one has begun.
+  // The previous checkpoint's compaction may run after this checkpoint has begun.
   log_bytes_begin_ = std::min(log_bytes_begin_, log_bytes);
 }
 

@@ -16,7 +16,7 @@ constexpr int64_t kRestAfterFailure = 10;
 constexpr uint64_t kLogPerCheckpoint = 4;
 constexpr auto kPatience = std::chrono::milliseconds(100);
 
-// A checkpoint that a shutdown or an incoming snapshot has aborted says nothing about the disk.
+// A checkpoint aborted by a shutdown or an incoming snapshot does not indicate a disk failure.
 bool IsFailure(const Status& status) {
   return !status.ok() && status.code() != StatusCode::kAborted;
 }
@@ -44,7 +44,7 @@ void Checkpointer::SetPolicy(const CheckpointPolicy& policy) {
   policy_ = policy;
   due_bytes_ = 0;
   UpdateThresholds();
-  // The log may hold entries from before the last checkpoint for a peer. Only another checkpoint releases them.
+  // The log may retain old entries for a peer, which only another checkpoint releases.
   if (log_crowded()) requested_ = true;
 }
 
@@ -55,7 +55,7 @@ void Checkpointer::UpdateThresholds() {
       std::max(policy_.growth_bytes, machine_->StateBytes() / 100 * policy_.growth_percent);
   due = std::min(due, kUnlimited / (2 * kLogPerCheckpoint));
   due += due / 16 * (options_.core.id % 4);
-  // The limit follows a shrinking state one checkpoint later, or the log would suddenly be full.
+  // Lower the limit one checkpoint after the state shrinks, or the log would suddenly be full.
   log_bytes_max_.store(
       std::max(policy_.log_max_bytes, kLogPerCheckpoint * std::max(due, due_bytes_)));
   due_bytes_ = due;
@@ -74,7 +74,7 @@ bool Checkpointer::Due(const Growth& growth, LogIndex applied) {
   if (requested_) return true;
   // The last checkpoint may have begun too early to shorten a crowded log enough.
   const bool crowded = (log_crowded() || disk_full()) && applied > index_;
-  // A checkpoint now would contain the first part of a large value, and the next one would write it again.
+  // Wait for a large value to arrive completely, or two checkpoints would write its first part.
   const bool worth_it = log_bytes_.load() > log_bytes_max() / 2 || !machine_->Receiving();
   return (crowded || (grown && worth_it)) &&
          retry_ns_ == 0;  // After a failure, RetryFailed decides.

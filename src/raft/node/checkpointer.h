@@ -1,8 +1,8 @@
-// Decides when a checkpoint of the state machine is due, and writes it on a thread of its own, so that
-// the log stays short. The class also knows how far the log may still grow.
+// Decides when a checkpoint of the state machine is due, and writes it on a background thread, so
+// that the log stays short. Also limits how far the log may grow meanwhile.
 //
-// The applier calls Due and Begin between two entries. Begin freezes the state, and the thread then
-// writes it while entries are applied. All other functions may be called by any thread. `mu_` is
+// The applier calls Due and Begin between two entries. Begin freezes the state, and the thread
+// writes it while further entries are applied. Any thread may call the other methods. `mu_` is
 // never held during I/O.
 #pragma once
 
@@ -27,13 +27,13 @@ namespace kiwi::raft {
 
 class Checkpointer {
  public:
-  // Counts the entries that were applied since the last checkpoint began.
+  // Entries applied since the last checkpoint began.
   struct Growth {
     uint64_t entries = 0;
     uint64_t bytes = 0;
   };
   struct Stats {
-    uint64_t done = 0;  // This includes the failed checkpoints.
+    uint64_t done = 0;  // Includes failed checkpoints.
     bool running = false;
     bool ok = true;  // The last checkpoint succeeded.
     int64_t last_unix_ms = 0;
@@ -44,15 +44,15 @@ class Checkpointer {
       : options_(options), machine_(machine), clock_(clock) {}
   ~Checkpointer() { Stop(); }
 
-  // The checkpoint thread calls these.
+  // Called on the checkpoint thread.
   struct Callbacks {
-    // Waits until the log is on the disk up to the index of a checkpoint that is about to be written.
+    // Waits until the log is durable up to the index of the checkpoint about to be written.
     std::function<void(LogIndex)> sync_log;
-    // A checkpoint is on the disk. An error fails the checkpoint.
+    // Reports a durable checkpoint. An error fails the checkpoint.
     std::function<Status(const SnapshotMeta&)> written;
-    // Some thread should run the applier, and so Due, soon.
+    // Asks some thread to run the applier soon, which calls Due.
     std::function<void()> schedule_apply;
-    // AppendBudget was 0 and has risen.
+    // Reports that AppendBudget has risen from 0.
     std::function<void()> resume_writes;
   };
   // Starts the checkpoint thread.
@@ -60,35 +60,36 @@ class Checkpointer {
   // Cancels the running checkpoint, and joins the thread.
   void Stop() KIWI_EXCLUDES(mu_);
 
-  // --- Only the thread that applies entries calls these. ---
+  // --- For the applier only ---
   bool Due(const Growth& growth, LogIndex applied) KIWI_EXCLUDES(mu_);
-  // Begins a checkpoint that is due. Returns false, and begins nothing, if that would block and `may_block`
-  // forbids it.
+  // Begins a due checkpoint. Returns false, and does nothing, if that would block and `may_block`
+  // is kNo.
   bool Begin(const SnapshotMeta& meta, MayBlock may_block) KIWI_EXCLUDES(mu_);
 
-  // --- Any thread may call these. ---
+  // --- For any thread ---
   void SetPolicy(const CheckpointPolicy& policy) KIWI_EXCLUDES(mu_);
-  // Makes a checkpoint due. Returns the number of the first one that begins after this call.
+  // Makes a checkpoint due. Returns the number of the first checkpoint that begins after this call.
   uint64_t Request() KIWI_EXCLUDES(mu_);
-  // Requests another checkpoint if the last one failed and the pause after it is over. Nothing else would shorten
-  // a full log.
+  // Requests another checkpoint if the last one failed and its backoff has passed. A full log takes
+  // no writes, so nothing else would trigger one.
   void RetryFailed() KIWI_EXCLUDES(mu_);
-  // Returns the result of the checkpoint with this number, or waits briefly and returns nullopt. Returns kAborted
-  // if the checkpointer stops or `given_up` is set.
+  // Returns the result of checkpoint `number`, or nullopt after a brief wait. Returns kAborted
+  // after Stop, or if `given_up` is set.
   std::optional<Status> Await(uint64_t number, const std::atomic<bool>& given_up)
       KIWI_EXCLUDES(mu_);
   Stats stats() const KIWI_EXCLUDES(mu_);
 
-  // Call this whenever the size of the log has changed.
+  // Call whenever the size of the log changes.
   void NoteLogSize(uint64_t bytes) { log_bytes_.store(bytes); }
-  // While this is set, a checkpoint is due whenever it would shorten the log.
+  // While set, a checkpoint is due whenever it would shorten the log.
   void SetDiskFull(bool full) { disk_full_.store(full); }
   bool disk_full() const { return disk_full_.load(); }
   // Returns true if the log must not grow until a checkpoint has shortened it.
   bool log_full() const { return log_bytes_.load() > log_bytes_max(); }
-  // Returns true if the log is nearly full. Bulk proposals then wait for a checkpoint, so that others need not.
+  // Returns true if the log is nearly full. Bulk proposals then wait for a checkpoint, which leaves
+  // the remaining space to other writes.
   bool log_crowded() const { return log_bytes_.load() > log_bytes_max() / 4 * 3; }
-  // Returns how many bytes a leader may append before the running checkpoint has made more progress.
+  // Returns how many bytes a leader may append until the running checkpoint makes more progress.
   uint64_t AppendBudget() const {
     const uint64_t used = log_bytes_.load();
     return std::max(log_bytes_allowed_.load(), used) - used;
@@ -113,9 +114,9 @@ class Checkpointer {
   Clock* const clock_;
   Callbacks callbacks_;
   std::atomic<uint64_t> log_bytes_{0};
-  // This limit grows with the state.
+  // Grows with the state.
   std::atomic<uint64_t> log_bytes_max_{options_.checkpoints.log_max_bytes};
-  std::atomic<uint64_t> log_bytes_allowed_{kUnlimited};  // A running checkpoint lowers this.
+  std::atomic<uint64_t> log_bytes_allowed_{kUnlimited};  // Lowered by a running checkpoint.
   std::atomic<bool> failed_{false};
   std::atomic<bool> disk_full_{false};
   std::atomic<bool> stopping_{false};
@@ -124,15 +125,16 @@ class Checkpointer {
   CondVar changed_;
   CheckpointPolicy policy_ KIWI_GUARDED_BY(mu_) = options_.checkpoints;
   bool requested_ KIWI_GUARDED_BY(mu_) = false;
-  std::optional<SnapshotMeta> frozen_ KIWI_GUARDED_BY(mu_);  // This one waits for the thread.
+  // Begun, but not yet taken by the thread.
+  std::optional<SnapshotMeta> frozen_ KIWI_GUARDED_BY(mu_);
   uint64_t begun_ KIWI_GUARDED_BY(mu_) = 0;
   uint64_t done_ KIWI_GUARDED_BY(mu_) = 0;
-  uint64_t due_bytes_ KIWI_GUARDED_BY(mu_) = 0;  // This follows the size of the state.
+  uint64_t due_bytes_ KIWI_GUARDED_BY(mu_) = 0;  // Proportional to the size of the state.
   // status_ is the result of the last checkpoint. index_ and unix_ms_ describe the last successful one.
   Status status_ KIWI_GUARDED_BY(mu_);
   LogIndex index_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t unix_ms_ KIWI_GUARDED_BY(mu_) = 0;
-  int64_t retry_ns_ KIWI_GUARDED_BY(mu_) = 0;  // RetryFailed waits for this time, unless it is 0.
+  int64_t retry_ns_ KIWI_GUARDED_BY(mu_) = 0;  // Earliest time for RetryFailed, or 0.
 
   std::thread thread_;
 };

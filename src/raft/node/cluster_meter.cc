@@ -8,7 +8,7 @@
 namespace kiwi::raft {
 namespace {
 
-// A follower that has not acknowledged this many timed entries skips the timing of further ones.
+// Limits the timed entries that one follower has not acknowledged yet.
 constexpr size_t kTimedEntriesMax = 256;
 
 uint64_t ElapsedNs(int64_t since_ns, int64_t now_ns) {
@@ -37,7 +37,8 @@ void ClusterMeter::OnSoftState(const SoftState& state, const Core& core, int64_t
   last_ = state;
 }
 
-// A leader has failed long before a timeout shows it. This node led while a majority answered it.
+// A leader fails long before a timeout reveals it. This node counts as having led for as long as a
+// majority responded.
 int64_t ClusterMeter::LastLedNs(const Core& core, int64_t now_ns) {
   if (last_.leader != core.id()) return std::max(leader_since_ns_, peers_[last_.leader].led_ns);
   const uint64_t answered_ns = QuorumValue(core.membership(), [&](NodeId node) {

@@ -1,4 +1,4 @@
-// Counts a node's elections, votes and messages, and times its entries, for the metrics.
+// Metrics of a node's elections, votes, messages and entry latencies.
 #pragma once
 
 #include <array>
@@ -18,35 +18,35 @@ struct ClusterStats {
   uint64_t elections_begun = 0;
   uint64_t elections_won = 0;
   uint64_t leader_changes = 0;
-  uint64_t votes_granted = 0;  // This counts votes and pre-votes for other nodes.
+  uint64_t votes_granted = 0;  // votes and pre-votes for other nodes
   uint64_t votes_refused = 0;
-  uint64_t votes_received = 0;  // This counts votes and pre-votes for this node.
+  uint64_t votes_received = 0;  // votes and pre-votes for this node
   uint64_t refusals_received = 0;
-  std::array<uint64_t, kMessageTypes> sent{};  // The index is a MessageType.
+  std::array<uint64_t, kMessageTypes> sent{};  // indexed by MessageType
   std::array<uint64_t, kMessageTypes> received{};
-  metrics::HistogramSum leaderless;  // This times each period without contact to a leader.
-  metrics::HistogramSum sync;        // This times the synced writes of the log.
-  metrics::HistogramSum commit;      // This times sampled entries until they commit.
-  metrics::HistogramSum apply;       // This times the apply of entries with data.
-  // These time the leader's entries from their creation until a follower acknowledges them.
+  metrics::HistogramSum leaderless;  // periods without contact to a leader
+  metrics::HistogramSum sync;  // synced log writes
+  metrics::HistogramSum commit;  // sampled entries, from creation to commit
+  metrics::HistogramSum apply;  // applying an entry that has data
+  // Per follower: time from the creation of an entry to its acknowledgement.
   std::map<NodeId, metrics::HistogramSum> replication;
 };
 
-// The driver's lock guards this class.
+// Guarded by the driver's lock.
 class ClusterMeter {
  public:
-  // Starts a period without a leader. Call it before all other functions.
+  // Starts a leaderless period. Call before any other method.
   void Begin(int64_t now_ns) { leaderless_since_ns_ = now_ns; }
   void OnSoftState(const SoftState& state, const Core& core, int64_t now_ns);
   // Forgets the nodes that are no longer members.
   void OnMembership(const Membership& membership);
-  // Notes that this node, as the leader, has created the entries up to its last index.
+  // Records that this leader has created the entries up to its last index.
   void OnAppended(const Core& core, int64_t now_ns);
   void OnSent(const Message& message);
   // `term` is this node's term before the core sees the message.
   void OnReceived(const Message& message, Term term, int64_t now_ns);
   void OnCommitted(uint64_t ns) { commit_.Record(ns); }
-  // Returns the counts without `sync` and `apply`, which other classes record.
+  // Leaves out `sync` and `apply`, which other classes record.
   ClusterStats stats() const;
 
  private:
@@ -55,13 +55,13 @@ class ClusterMeter {
     int64_t created_ns = 0;
   };
   struct PeerTimes {
-    int64_t led_ns = 0;       // The peer last sent a message as the leader at this time.
-    int64_t answered_ns = 0;  // The peer last answered this node, its leader, at this time.
+    int64_t led_ns = 0;  // when it last sent a message as leader
+    int64_t answered_ns = 0;  // when it last responded to this leader
     std::deque<TimedEntry> unacknowledged;
     metrics::HistogramCell<metrics::CoarseBuckets> replication;
   };
 
-  // Returns when the last known leader was last seen at work.
+  // Returns when the previous leader was last seen working.
   int64_t LastLedNs(const Core& core, int64_t now_ns);
   void OnAcknowledged(NodeId from, LogIndex index, int64_t now_ns);
   // Returns 0 for types that this build does not know.

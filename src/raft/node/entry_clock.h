@@ -1,18 +1,18 @@
-// The replicated clock is the greatest time stamp of all applied entries. All nodes use it to decide
+// The replicated clock is the highest timestamp of all applied entries. All nodes use it to decide
 // whether a key has expired, for reads and writes alike. A read at a log position uses the time of
 // that position. So a key that a client has seen expire stays expired: any node that serves a later
 // read has applied the same entry.
 //
-// Between entries, the clock continues by monotonic clocks. The leader tells the other nodes the
-// time, and the next leader continues from there. If all nodes were stopped, the clock then
-// advances by as much as the wall clock did since the last entry, and never goes back.
+// Between entries, the clock advances with the nodes' monotonic clocks. The leader broadcasts its
+// time, and the next leader continues from there. After all nodes were stopped, the clock advances
+// by as much as the wall clock has since the last entry, and never goes back.
 //
-// Wall clocks may be wrong and may be corrected. So each entry also contains the difference between
-// its time stamp and the leader's wall clock. Setting a wall clock changes only this offset:
-// relative times to live continue, and absolute times follow the corrected clock.
+// Wall clocks may be wrong, and may be corrected. So each entry also holds the offset between its
+// timestamp and the leader's wall clock. Setting a wall clock changes only this offset: relative
+// TTLs run on unaffected, and absolute times follow the corrected clock.
 //
-// Time stamp and offset are part of the state, like the keys: they depend only on the log, and each
-// checkpoint contains them. docs/decisions/013 has the reasons.
+// Timestamp and offset are replicated state, like the keys: they depend only on the log, and each
+// checkpoint contains them. See docs/decisions/013.
 #pragma once
 
 #include <algorithm>
@@ -27,8 +27,8 @@
 
 namespace kiwi::raft {
 
-// The class is thread-safe, except where noted. As a Clock, it shows this node's estimate of the replicated clock
-// between entries. Unlike time stamps, that estimate may go back by as much as the node was ahead.
+// Thread-safe, except where noted. As a Clock, it gives this node's estimate of the replicated
+// clock between entries. Unlike timestamps, the estimate may go back if the node was ahead.
 class EntryClock final : public Clock {
  public:
   // `applied` is the time of the checkpoint with which the node starts.
@@ -50,11 +50,13 @@ class EntryClock final : public Clock {
   // Returns the cluster's Unix time, which follows the leader's wall clock.
   int64_t UnixUs() { return WallUs() + applied().unix_offset_ms * 1000; }
 
-  // Adjusts the clock to the time that a leader has just sent. A leader with peers also calls this itself.
+  // Adjusts the clock to a time that the leader has just sent. A leader with peers also calls this
+  // with its own time.
   //
-  // A clock that is behind is set at once. A clock that is ahead, because of network delay or drift, goes back by
-  // at most half of the time since the last call. So members lose what their clocks have gained, but never jump
-  // far back. The unit is microseconds, because rounding would cost a leader half a millisecond in each call.
+  // A clock that is behind jumps forward. A clock that is ahead, because of network delay or drift,
+  // goes back by at most half of the time since the last call, so it converges without a large
+  // jump. The unit is microseconds, because rounding would cost a leader half a millisecond per
+  // call.
   void Heard(int64_t leader_us) KIWI_EXCLUDES(heard_mu_) {
     MutexLock lock(heard_mu_);
     const int64_t now_us = MonotonicUs();
@@ -66,16 +68,15 @@ class EntryClock final : public Clock {
                    std::memory_order_release);
   }
 
-  // Call this when the node leads and has applied all entries of earlier terms. The caller serialises it with
-  // Stamp.
+  // Call once this node leads and has applied all entries of earlier terms. Must not run
+  // concurrently with Stamp.
   void BeginLeading() KIWI_EXCLUDES(heard_mu_) {
     MutexLock lock(heard_mu_);
     heard_at_us_ = MonotonicUs();
     base_us_.store(WallUs() - heard_at_us_, std::memory_order_release);
     last_stamp_ = applied();
   }
-  // Returns the time for a new entry, which is never earlier than the last one. The caller
-  // serialises the calls.
+  // Returns the time for a new entry, which never decreases. The caller serialises the calls.
   EntryTime Stamp() {
     const int64_t now_ms = WallMs();
     last_stamp_ = {.now_ms = std::max(now_ms, last_stamp_.now_ms),
@@ -88,9 +89,9 @@ class EntryClock final : public Clock {
     return MeasureUnixOffset(WallMs(), known) != known;
   }
 
-  // Advances the clock to the stamp of an entry. Call this before the entry's effects become visible, so that
-  // everybody who sees them acts at its time or later. An older stamp, from a leader whose clock was slightly
-  // behind, does not turn the clock back. The caller serialises the calls.
+  // Advances the clock to an entry's timestamp. Call before the entry's effects become visible, so
+  // that no reader sees them at an earlier time. An older timestamp, from a leader whose clock was
+  // slightly behind, does not turn the clock back. The caller serialises the calls.
   void Observe(const EntryTime& stamp) {
     if (stamp.now_ms > applied_ms_.load(std::memory_order_relaxed)) {
       applied_ms_.store(stamp.now_ms, std::memory_order_release);
@@ -111,7 +112,8 @@ class EntryClock final : public Clock {
   static constexpr int64_t kOffsetSlackMs = 100;
 
   int64_t MonotonicUs() { return clock_->MonotonicNs() / 1000; }
-  // Returns the offset of Unix time, which stays `known` within the slack. `now_ms` is a current WallMs().
+  // Returns the offset to Unix time, or `known` if that is within the slack. `now_ms` is a current
+  // WallMs().
   int64_t MeasureUnixOffset(int64_t now_ms, int64_t known) {
     if (std::abs(clock_->WallMs() - now_ms - known) <= kOffsetSlackMs) return known;
     // Measure again: the thread may have been interrupted between reading the two clocks.
@@ -120,11 +122,10 @@ class EntryClock final : public Clock {
   }
 
   Clock* const clock_;
-  // This is the offset of the running clock to the monotonic one. It is unknown until the node leads or hears a
-  // leader.
+  // Running clock minus monotonic clock. kUnknown until the node leads or hears from a leader.
   std::atomic<int64_t> base_us_{kUnknown};
   Mutex heard_mu_;
-  int64_t heard_at_us_ KIWI_GUARDED_BY(heard_mu_) = 0;  // This is a monotonic time.
+  int64_t heard_at_us_ KIWI_GUARDED_BY(heard_mu_) = 0;  // monotonic
   EntryTime last_stamp_;
   std::atomic<int64_t> applied_ms_;
   std::atomic<int64_t> unix_offset_ms_;

@@ -64,7 +64,7 @@ Payload MakeVoid(RecordPosition position) {
   return std::make_shared<const std::string>(EncodeVoid(position.ToString()));
 }
 
-// Every entry passes through here, so only its first bytes are compared.
+// Runs for every entry, so it compares only a prefix.
 std::optional<RecordPosition> ReadVoid(const Entry& entry) {
   static const std::string kWithoutPosition = EncodeVoid("");
   const std::string_view prefix(kWithoutPosition.data(), kWithoutPosition.size() - 1);
@@ -186,7 +186,7 @@ bool RecordReader::Next(std::string_view* in) {
   if (in->empty() || !status_.ok()) return false;
   const auto kind = static_cast<uint8_t>(in->front());
   in->remove_prefix(1);
-  if ((kind & kSessionBit) != 0) {  // The bit is reserved, and this build skips its fields.
+  if ((kind & kSessionBit) != 0) {  // Reserved; this build skips its fields.
     uint64_t session = 0;
     uint64_t sequence = 0;
     if (!GetVarint(in, &session) || !GetVarint(in, &sequence)) return Damaged("session");

@@ -31,34 +31,34 @@ namespace kiwi::raft {
 inline constexpr uint8_t kPlainEnvelope = 1;
 inline constexpr uint8_t kTracedEnvelope = 2;
 
-// Holds the time at which the commands of an entry run (entry_clock.h).
+// The time at which an entry's commands run (entry_clock.h).
 struct EntryTime {
-  int64_t now_ms = 0;          // This is a time of the replicated clock.
-  int64_t unix_offset_ms = 0;  // Adding this gives the Unix time.
+  int64_t now_ms = 0;  // replicated clock
+  int64_t unix_offset_ms = 0;  // Unix time minus now_ms
 
   friend bool operator==(const EntryTime&, const EntryTime&) = default;
 };
 
-// Names a request in the entry that its client traces (base/trace.h).
+// A request in the entry that its client traces (base/trace.h).
 struct EntryTrace {
-  uint64_t node = 0;  // The client is connected to this node.
+  uint64_t node = 0;  // the client's node
   std::string_view id;
 };
 
 struct Envelope {
-  // This is the cluster's level when the entry was built. Commands of a higher level have no effect,
-  // so that nodes of different versions get the same state.
+  // The cluster's level when the entry was built. Commands of a higher level have no effect, so
+  // that nodes of different versions reach the same state.
   uint64_t feature_level = kBaseFeatureLevel;
-  EntryTime time;                       // The leader built the entry at this time.
-  uint64_t seed = 0;                    // Apply draws its random choices from this.
-  std::vector<EntryTrace> traces = {};  // The ids point into the entry.
+  EntryTime time;  // when the leader built the entry
+  uint64_t seed = 0;  // for all random choices during apply
+  std::vector<EntryTrace> traces = {};  // ids point into the entry
 };
 
 void AppendEnvelope(const Envelope& envelope, std::string* out);
 // Moves `in` to the first record. Returns kSerialization if this build does not know the version, or
 // the envelope is truncated.
 Status ReadEnvelope(std::string_view* in, Envelope* envelope);
-// Returns true if a request in the entry is traced. It reads only one byte.
+// Returns true if a request in the entry is traced. Reads only one byte.
 inline bool IsTraced(const Entry& entry) {
   return entry.type == EntryType::kNormal && !entry.bytes().empty() &&
          static_cast<uint8_t>(entry.bytes().front()) == kTracedEnvelope;
@@ -71,10 +71,10 @@ using ArgSpan = std::span<const std::string_view>;
 
 struct CommandRecord {
   uint64_t db = 0;
-  std::vector<std::string_view> args;  // There is at least one.
+  std::vector<std::string_view> args;  // at least one
 };
 
-// A watched key must not have changed since entry `index`, when it existed or not.
+// The transaction fails if the key has changed since entry `index`.
 struct WatchedKey {
   uint64_t db = 0;
   uint64_t index = 0;
@@ -85,30 +85,29 @@ struct WatchedKey {
 struct TransactionRecord {
   std::vector<WatchedKey> watches;
   std::vector<CommandRecord> commands;
-  size_t command_count = 0;  // Only this many of `commands` are valid, because they are reused.
+  size_t command_count = 0;  // Valid prefix of `commands`, whose elements are reused.
 };
 
-// Identifies the node that forwarded the following records, and whose clients wait for them. It
-// finds its proposal by (incarnation, sequence), and its applier answers the clients. Other nodes
-// ignore this record.
+// The node that forwarded the following records. When that node applies them, it finds its proposal
+// by (incarnation, sequence) and answers its clients. Other nodes ignore this record.
 struct Origin {
   uint64_t node = 0;
-  uint64_t incarnation = 0;  // This differs for each process of the node.
+  uint64_t incarnation = 0;  // identifies the node's process
   uint64_t sequence = 0;
-  uint64_t length = 0;  // The records have this many bytes.
+  uint64_t length = 0;  // bytes of the forwarded records
 };
 
-// Names the ACL user whose permissions have admitted the following records. All nodes skip those
-// records if the user has changed since then.
+// The ACL user whose permissions admitted the following records. All nodes skip those records if
+// the user has changed since.
 struct Guard {
   std::string_view user;
-  uint64_t digest = 0;  // This is an acl::UserDigest.
-  uint32_t length = 0;  // The records have this many bytes.
+  uint64_t digest = 0;  // an acl::UserDigest
+  uint32_t length = 0;  // bytes of the guarded records
 };
 
 // Appends a guard, which must be the first record of a proposal.
 void AppendGuard(const Guard& guard, std::string* out);
-// Makes the guard at the start of `records` cover all records behind it.
+// Extends the guard at the start of `records` over all records after it.
 void SealGuard(std::string* records);
 
 void AppendCommand(uint64_t db, ArgSpan args, std::string* out);
@@ -120,7 +119,7 @@ void AppendTransactionHeader(std::span<const WatchedKey> watches, size_t command
                              std::string* out);
 void AppendCommandBody(uint64_t db, ArgSpan args, std::string* out);
 
-// Identifies a command or transaction in the log. People read and write it as INDEX:RECORD.
+// Identifies a command or transaction in the log. Its text form is INDEX:RECORD.
 struct RecordPosition {
   LogIndex index = 0;   // 0: no record.
   uint64_t record = 0;  // The number of earlier commands and transactions in the entry.
@@ -130,14 +129,13 @@ struct RecordPosition {
   friend auto operator<=>(const RecordPosition&, const RecordPosition&) = default;
 };
 
-// Returns the data of the entry that voids a record (poison_tracker.h). It has no time, because its leader has not
-// applied the entries before it.
+// Returns the payload of an entry that voids a record (poison_tracker.h). It has no timestamp,
+// because the leader has not applied the preceding entries.
 Payload MakeVoid(RecordPosition position);
-// Returns the record that the entry voids, if it is such an entry.
+// Returns the record that `entry` voids, or nullopt for any other entry.
 std::optional<RecordPosition> ReadVoid(const Entry& entry);
 
-// Reads one record after the other. Views point into the input. Reuse a reader to avoid
-// allocations.
+// Reads records in order. Views point into the input. Reuse a reader to avoid allocations.
 class RecordReader {
  public:
   // Returns true and sets kind() and command() or transaction(). Returns false at the end, or if
@@ -146,9 +144,9 @@ class RecordReader {
   RecordKind kind() const { return kind_; }
   const CommandRecord& command() const { return command_; }
   const TransactionRecord& transaction() const { return transaction_; }
-  // After kOrigin, the input stands at the first of its records and contains all of them.
+  // Valid after kOrigin. The input is then at the first forwarded record, and holds all of them.
   const Origin& origin() const { return origin_; }
-  // After kGuard, the input stands at the first of its records and contains all of them.
+  // Valid after kGuard. The input is then at the first guarded record, and holds all of them.
   const Guard& guard() const { return guard_; }
   const Status& status() const { return status_; }
 

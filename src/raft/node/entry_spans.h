@@ -1,11 +1,11 @@
-// Makes spans (base/trace.h) for the sampled requests in log entries. Each node has one span per
-// request, which lasts from the append of the entry to the end of its apply:
+// Log lines (base/trace.h) and spans (base/span.h) for the traced requests in log entries. Each
+// node has one span per sampled request, from the append of the entry to the end of its apply:
 //
 //   the request, on the client's node
 //   └─ raft lead, on the leader
 //      └─ raft follow, on each follower
 //
-// The id of the leader's span is derived from the entry, so the followers know it without a message.
+// The id of the leader's span is derived from the entry, so followers know it without a message.
 #pragma once
 
 #include <cstddef>
@@ -18,7 +18,7 @@
 
 namespace kiwi::raft {
 
-// The class is thread-safe.
+// Thread-safe.
 class EntrySpans {
  public:
   static constexpr size_t kOpenMax = 4096;  // Further spans are dropped.
@@ -27,8 +27,8 @@ class EntrySpans {
 
   // Begins the spans of a traced entry that is new to this node's log.
   void OnAppended(const Entry& entry, bool leads) KIWI_EXCLUDES(mu_);
-  // Ends the spans of a traced entry, and those of entries that a leader or a snapshot has
-  // replaced. An entry that is replayed after a restart has no spans.
+  // Ends the spans of a traced entry, and of earlier entries that a leader or a snapshot has
+  // replaced. Entries replayed after a restart have no spans.
   void OnApplied(LogIndex index, Term term) KIWI_EXCLUDES(mu_);
 
  private:
@@ -42,7 +42,7 @@ class EntrySpans {
   std::multimap<LogIndex, Open> open_ KIWI_GUARDED_BY(mu_);
 };
 
-// Returns the instance that feeds the queue of the process.
+// Returns the instance that feeds the process's span queue.
 EntrySpans& LocalEntrySpans();
 
 }  // namespace kiwi::raft

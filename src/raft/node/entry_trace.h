@@ -1,4 +1,3 @@
-// Writes log lines about the traced requests in an entry (base/trace.h).
 #pragma once
 
 #include <string_view>
@@ -10,8 +9,8 @@ namespace kiwi::raft {
 
 // Logs `what` happened to the entry, once for each of its traced requests.
 void LogTraced(const Entry& entry, std::string_view what);
-// These two log the begin and the end of an entry's apply. The client's node logs only the begin, because the
-// reply may leave before the end.
+// Log the start and the end of an entry's apply. The client's node logs only the start, because the
+// reply may be sent before the end.
 void LogApplying(const Envelope& envelope, LogIndex index, NodeId self);
 void LogApplied(const Envelope& envelope, LogIndex index, NodeId self);
 

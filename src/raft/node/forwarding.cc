@@ -18,7 +18,8 @@ constexpr uint8_t kTraced = 8;
 constexpr uint8_t kBulk = 16;
 constexpr uint64_t kGrowthMax = uint64_t{1} << 50;
 constexpr size_t kHeadBytesMax = 9 + kMaxVarint64Bytes;
-// A refusal of this sequence number says that the leader could not name all that it refused.
+// A refusal with this sequence number means that the leader could not identify all refused
+// proposals.
 constexpr uint64_t kUnnamed = 0;
 constexpr size_t kProposalHeadBytesMax = 4 * kMaxVarint64Bytes + 1 + kTraceIdBytesMax;
 static_assert(kProposalHeadBytesMax <= kProposalOverhead);

@@ -1,8 +1,8 @@
-// Defines the messages by which a follower forwards writes to the leader (docs/formats.md).
+// Messages by which a follower forwards writes to the leader (docs/formats.md).
 //
-// The leader puts the records into an entry, behind a kOrigin record, and all nodes apply them. The follower recognises
-// its own records by their incarnation and sequence number, and answers its clients itself. So the leader sends back
-// only refusals.
+// The leader puts the records into an entry after a kOrigin record, and all nodes apply them. The
+// follower recognises its own records by incarnation and sequence number, and answers its clients
+// itself. So the leader sends back only refusals.
 #pragma once
 
 #include <cstdint>
@@ -38,7 +38,7 @@ std::string EncodeForward(uint64_t incarnation, Term term,
 struct ForwardAnswer {
   struct Refusal {
     uint64_t sequence = 0;
-    ProposalError error = ProposalError::kNotLeader;  // It is never kUnknown.
+    ProposalError error = ProposalError::kNotLeader;  // never kUnknown
   };
   std::vector<Refusal> refusals;
   bool incomplete = false;  // The leader may have refused further proposals.
@@ -46,16 +46,17 @@ struct ForwardAnswer {
 // Decodes the leader's answer. An answer to another incarnation has no refusals.
 ForwardAnswer DecodeForwardAnswer(std::string_view answer, uint64_t incarnation);
 
-// Represents a follower's proposal on the leader. It owns itself, and is gone after Release or Failed.
+// A follower's proposal on the leader. Release and Failed delete it.
 class RemoteProposal final : public Proposal {
  public:
-  // This sends a refusal to the node that forwarded the proposal.
+  // Sends a refusal to the node that forwarded the proposal.
   using Answer = std::function<void(NodeId origin, std::string bytes)>;
-  // This checks one record, as StateMachine::CheckForwarded does.
+  // Checks one record, like StateMachine::CheckForwarded.
   using Check = std::function<Status(const RecordReader& record)>;
 
-  // Decodes the proposals of a message, which they share. `check`, if given, sets their validity(). Returns kCorruption
-  // and creates none if the message is malformed; the caller then answers with RefusalOf.
+  // Decodes a message into proposals, which share its bytes. `check`, if given, sets their
+  // validity(). Returns kCorruption if the message is malformed; the caller then answers with
+  // RefusalOf.
   static Result<std::vector<RemoteProposal*>> Decode(
       NodeId from, const std::shared_ptr<const std::string>& message, const Answer& answer,
       const Check& check = {});
@@ -83,7 +84,7 @@ class RemoteProposal final : public Proposal {
  private:
   RemoteProposal() = default;
 
-  std::shared_ptr<const std::string> message_;  // The views point into this.
+  std::shared_ptr<const std::string> message_;  // backs the views below
   std::string_view records_;
   std::string_view trace_;
   std::string origin_record_;
@@ -95,7 +96,7 @@ class RemoteProposal final : public Proposal {
   Answer answer_;
   Status validity_;
   uint64_t growth_ = 0;
-  StateMachine* reserved_in_ = nullptr;  // It is null unless memory is reserved.
+  StateMachine* reserved_in_ = nullptr;  // null unless memory is reserved
 };
 
 }  // namespace kiwi::raft

@@ -1,7 +1,3 @@
-// Lets the log thread wait for clients that it has just answered. Most of them write again at once.
-// If the next sync began without them, they would wait for the one after it: two groups of clients
-// would take turns, and each sync would make half as much durable as it could. Decision 032 has the
-// measurements.
 #pragma once
 
 #include <algorithm>
@@ -10,7 +6,11 @@
 
 namespace kiwi::raft {
 
-// The class counts proposals, of which a connection has at most one. Any thread may call Complete, and only the
+// Lets the log thread wait briefly for the clients that it has just answered, because most of them
+// write again at once. Without the wait they would miss the next sync: two sets of clients would
+// take turns, and each sync would cover half as many writes. Decision 032 has the measurements.
+//
+// Counts proposals, of which a connection has at most one. Any thread may call Complete; only the
 // log's owner calls the other methods.
 class GroupCommitDelay {
  public:
@@ -30,7 +30,8 @@ class GroupCommitDelay {
     const size_t wanted = wanted_.load();
     return wanted != 0 && waiting >= wanted;
   }
-  // Ends the wait with `waiting` proposals queued. After each wait in vain, twice as many waits are skipped.
+  // Ends the wait with `waiting` proposals queued. Each unsuccessful wait doubles the number of
+  // waits that are skipped.
   void End(size_t waiting) {
     const bool paid = 8 * waiting >= 7 * wanted_.exchange(0);
     misses_in_a_row_ = paid ? 0 : std::min(misses_in_a_row_ + 1, kMissesCounted);
@@ -40,7 +41,7 @@ class GroupCommitDelay {
  private:
   static constexpr int kMissesCounted = 7;
 
-  std::atomic<size_t> wanted_{0};  // This is 0 unless the log thread waits.
+  std::atomic<size_t> wanted_{0};  // 0 unless the log thread is waiting
   int misses_in_a_row_ = 0;
   int left_out_ = 0;
 };

@@ -11,14 +11,14 @@
 namespace kiwi::raft {
 namespace {
 
-// Proposals that wait this long without any new entry make the leader probe its disk.
+// The leader probes its disk once proposals have waited this long without a new entry.
 constexpr int64_t kProbeAfterNs = 250'000'000;
-// A node that has left because of a slow disk does not do so again for this long, so the leadership cannot flap.
+// Minimum interval between handovers for a slow disk, so that the leadership does not flap.
 constexpr int64_t kSlowCooldownNs = 30'000'000'000;
 
 struct Matches {
   LogIndex own_match = 0;
-  NodeId best_voter = kNoNode;  // This is the reachable voter with the longest log.
+  NodeId best_voter = kNoNode;  // the reachable voter with the longest log
   LogIndex best_match = 0;
 };
 

@@ -1,4 +1,5 @@
-// Hands the leadership to another voter: on request, and whenever this node's disk is worse than those of its peers.
+// Transfers the leadership to another voter: on request, and whenever this node's disk is worse
+// than its peers'.
 #pragma once
 
 #include <cstdint>
@@ -19,21 +20,23 @@ class Handover {
   Handover(const NodeOptions& options, RaftDriver* driver, const Proposer* proposer, Clock* clock)
       : options_(options), driver_(driver), proposer_(proposer), clock_(clock) {}
 
-  // Starts a transfer to `target`, or to the voter with the longest log if that is kNoNode. Any thread may call this.
+  // Starts a transfer to `target`, or to the voter with the longest log if that is kNoNode.
+  // Thread-safe.
   Status Transfer(NodeId target);
-  // Transfers the leadership if this node has it, and waits until it is gone. Any thread that may block may call this.
+  // If this node leads, transfers the leadership and waits up to `timeout_ms` for that.
+  // Thread-safe.
   void StepDown(int64_t timeout_ms);
-  // Checks this node's disk. Only the tick thread calls this. A disk that is short of space counts as a
-  // slow one, because the others may be no better.
+  // Checks this node's disk; tick thread only. A nearly full disk counts as slow and not as failed,
+  // because the peers' disks may be just as full.
   void Tick(bool short_of_space);
 
  private:
-  // Holds what Tick has seen in one term of leadership.
+  // State of Tick for one term of leadership.
   struct Watch {
     Term term = 0;
     SlowDiskDetector detector;
     LogIndex last_index = 0;
-    int64_t progress_ns = 0;  // At this time the log last grew, or nothing waited for it.
+    int64_t progress_ns = 0;  // when the log last grew, or had no work waiting
     std::optional<int64_t> attempt_ns;
     bool leaving_as_slow = false;
   };

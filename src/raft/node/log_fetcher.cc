@@ -12,7 +12,7 @@ constexpr uint64_t kLongRead = 2 << 20;
 // Each follower waits for one read, and so does the applier. A caller retries if the queue is full.
 constexpr size_t kWantedMax = 16;
 
-// The core takes kBusy for the fetcher's promise to call it again, so the log's own kBusy must not reach it.
+// To the core, kBusy promises a later OnEntriesFetched, so the log's own kBusy must not reach it.
 Result<std::vector<Entry>> BusyIsIo(Result<std::vector<Entry>> entries) {
   if (entries.status().code() != StatusCode::kBusy) return entries;
   return Status(StatusCode::kIo, std::string(entries.status().message()));
@@ -54,7 +54,7 @@ Result<std::vector<Entry>> LogFetcher::ReadLog(const Read& read) const {
 // The fetched entries are valid only if the log still has them, with the same index and term.
 std::optional<Result<std::vector<Entry>>> LogFetcher::TakeFetched(const Read& read) const {
   if (fetched_from_ != read.lo) return std::nullopt;
-  // The log was cut since.
+  // The log has been truncated since.
   if (fetch_status_.code() == StatusCode::kUnavailable) return std::nullopt;
   if (!fetch_status_.ok()) return Result<std::vector<Entry>>(fetch_status_);
   std::vector<Entry> entries;
@@ -86,7 +86,7 @@ void LogFetcher::FetchNext() const {
     if (entries.ok()) fetched_entries_ = *std::move(entries);
   }
   fetched_();
-  std::vector<Entry> done;  // Declared first, to be freed after the unlock.
+  std::vector<Entry> done;  // Declared before the lock, so that it is freed after the unlock.
   MutexLock lock(mu_);
   fetched_from_ = 0;
   done.swap(fetched_entries_);

@@ -22,14 +22,14 @@ class LogFetcher final : public LogReader {
   // The log must outlive the fetcher.
   explicit LogFetcher(const Storage* log) : log_(log) {}
 
-  // Makes Entries refuse long reads. The fetcher's thread completes each refused read, and then calls `fetched`.
-  // The core must ask for the entries during that call, or they are read once more.
+  // Makes Entries refuse long reads. The fetcher's thread performs each refused read and then calls
+  // `fetched`. The core must request the entries during that call, or they are read again.
   Status Start(std::function<void()> fetched);
   // Ends the calls of `fetched`, and makes long reads block again.
   void Stop();
 
-  // --- Any thread may call these methods of LogReader. ---
-  // Returns kIo where the log returns kBusy.
+  // --- LogReader, for any thread ---
+  // Entries returns kIo where the log itself returns kBusy.
   Result<std::vector<Entry>> Entries(LogIndex lo, LogIndex hi, uint64_t max_bytes) const override
       KIWI_EXCLUDES(mu_);
   Result<InitialState> GetInitialState() const override { return log_->GetInitialState(); }
@@ -58,11 +58,11 @@ class LogFetcher final : public LogReader {
 
   mutable Mutex mu_;
   mutable std::deque<Read> wanted_ KIWI_GUARDED_BY(mu_);
-  // These hold the entries that were read for the running call of fetched_, and their first index.
-  mutable LogIndex fetched_from_ KIWI_GUARDED_BY(mu_) = 0;  // 0 means that there are none.
+  // Entries read for the running call of fetched_, and their first index.
+  mutable LogIndex fetched_from_ KIWI_GUARDED_BY(mu_) = 0;  // 0: none
   mutable Status fetch_status_ KIWI_GUARDED_BY(mu_);
   mutable std::vector<Entry> fetched_entries_ KIWI_GUARDED_BY(mu_);
-  mutable ServiceThread thread_;  // Comes last, because its tasks use the other fields.
+  mutable ServiceThread thread_;  // Last, because its tasks use the other fields.
 };
 
 }  // namespace kiwi::raft

@@ -14,13 +14,13 @@ namespace {
 
 // A net loop returns to its sockets after this many writes, whatever other loops propose.
 constexpr int kWritesByProposer = 4;
-// The log thread attends to its periodic duties at this interval, however much is proposed.
+// Interval of the log thread's periodic duties, even under load.
 constexpr int64_t kTurnNs = 100'000'000;
 constexpr int64_t kSyncIntervalNs = 1'000'000'000;
 // A client waits at most this long for others to join its sync.
 constexpr int64_t kGroupCommitDelayNsMax = 5'000'000;
 constexpr int64_t kRepairWaitNs = 3'000'000'000;
-// No write enters the log during a compaction, so a longer one causes a warning.
+// Writes wait during a compaction, so a longer one logs a warning.
 constexpr int64_t kLongCompactionNs = 1'000'000'000;
 constexpr auto kPollInterval = std::chrono::milliseconds(1);
 
@@ -39,7 +39,7 @@ void LogPersister::Stop() {
   if (!thread_.joinable()) return;
   parts_.writer->Wake();
   thread_.join();
-  // This thread ends up owning the log, so nobody writes afterwards.
+  // This thread keeps the log at the end, so that no other writes afterwards.
   while (!has_failed_work_.load()) {
     if (!parts_.writer->Acquire()) {
       std::this_thread::sleep_for(kPollInterval);
@@ -54,7 +54,7 @@ void LogPersister::Stop() {
 void LogPersister::Kick(MayBlock may_block) {
   if (!parts_.proposer->queue().Has(ProposalQueue::Bulk::kLeave)) return;
   if (parts_.writer->mode() == FsyncMode::kAlways && !parts_.writer->quick()) return Wake();
-  // The present owner looks at the queue again after it releases the log.
+  // The current owner checks the queue again after it releases the log.
   if (!parts_.writer->Acquire()) return;
   Drive(Owner::kProposer);
   parts_.applier->ApplyCommitted(may_block);
@@ -134,7 +134,7 @@ void LogPersister::Drive(Owner owner) {
     if (!Write(std::move(*work), sync)) return;
     --writes_left;
     if (!sync || writer.quick()) continue;
-    // After a slow sync, only the log thread goes on.
+    // After a slow sync, only the log thread continues.
     if (limits.inline_caller) writes_left = 0;
     if (on_log_thread && peers_ == nullptr) DelayForGroupCommit();
   }
@@ -168,7 +168,7 @@ void LogPersister::OnPersisted(LogWork work) {
     parts_.applier->RequestCheckpoint(MayBlock::kNo);
 }
 
-// Lets the clients of the last sync be answered, and waits briefly for their next writes.
+// Lets the applier answer the clients of the last sync, and waits briefly for their next writes.
 void LogPersister::DelayForGroupCommit() {
   const ProposalQueue& queue = parts_.proposer->queue();
   const size_t answered = parts_.proposer->CountAppended();
@@ -215,8 +215,9 @@ LogIndex LogPersister::ArchiverHold() const {
   return index == 0 || index < parts_.log->FirstIndex() - 1 ? kNoLimit : index;
 }
 
-// While the log may grow, compaction keeps what connected peers and the archiver still need. Entries cost less than a
-// snapshot, and a gap in the archive is a loss.
+// Returns the last index that connected peers and the archiver no longer need, or kNoLimit if the
+// log is too large to keep entries for them. Entries are cheaper to send than a snapshot, and a gap
+// in the archive loses data.
 LogIndex LogPersister::LastUnwantedIndex() const {
   if (parts_.log->SizeBytes() > parts_.checkpoints->log_bytes_max() / 2) return kNoLimit;
   LogIndex last = ArchiverHold();
@@ -289,7 +290,7 @@ Status LogPersister::RepairLog(FunctionRef<Status()> repair) {
   return {StatusCode::kBusy, "the Raft log has not resumed"};
 }
 
-// Proves that the disk works, and writes the failed work into new files. A failed sync is never repeated.
+// Tests the disk, and rewrites the failed work into new files. A failed sync is never retried.
 void LogPersister::Recover() {
   RaftDriver& driver = *parts_.driver;
   LogWriter& writer = *parts_.writer;
@@ -299,7 +300,7 @@ void LogPersister::Recover() {
        !driver.stopping() && NsSince(begin) < pause_ns;) {
     writer.Sleep(std::chrono::nanoseconds(pause_ns - NsSince(begin)));
   }
-  // This fails the proposals that were being batched when the disk failed.
+  // Fail the proposals that were being batched when the disk failed.
   driver.SetStorageStatus(driver.storage_status());
 
   const bool rewrites = has_failed_work_.load();

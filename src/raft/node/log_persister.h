@@ -1,7 +1,9 @@
-// Writes what the driver wants persisted, compacts the log behind checkpoints, and recovers it from disk errors.
+// Persists the driver's log work, compacts the log after checkpoints, and recovers it from disk
+// errors.
 //
-// One thread at a time owns the log (LogWriter). While syncs are quick, a thread that has proposed takes it for a few
-// writes. Otherwise the log thread does, which also runs the periodic syncs and the recovery.
+// One thread at a time owns the log (LogWriter). While syncs are fast, a proposing thread takes it
+// for a few writes. Otherwise the log thread does, which also runs the periodic syncs and the
+// recovery.
 #pragma once
 
 #include <atomic>
@@ -27,14 +29,14 @@
 
 namespace kiwi::raft {
 
-// The class is thread-safe.
+// Thread-safe.
 class LogPersister {
  public:
   // All of these must outlive the persister.
   struct Parts {
     Storage* log = nullptr;
-    std::function<Status()> resume_log;  // This makes a failed log writable again.
-    std::function<Status()> flush_log;   // This returns the space of compacted entries.
+    std::function<Status()> resume_log;  // Makes a failed log writable again.
+    std::function<Status()> flush_log;  // Frees the space of compacted entries.
     Clock* clock = nullptr;
     LogWriter* writer = nullptr;
     Checkpointer* checkpoints = nullptr;
@@ -46,16 +48,18 @@ class LogPersister {
   LogPersister(const NodeOptions& options, Parts parts)
       : options_(options), parts_(std::move(parts)) {}
 
-  // Call this before Start. `check` runs a few times a second and may touch the disk. Its error counts as one of the log.
+  // Call before Start. `check` runs a few times a second and may touch the disk. Its error is
+  // treated as an error of the log.
   void SetStorageCheck(std::function<Status()> check) { check_storage_ = std::move(check); }
   // Starts the log thread. `peers` may be null, and must otherwise outlive the thread.
   Status Start(const Peers* peers);
-  // Ends the log thread and writes what is left. Call it after RaftDriver::Stop.
+  // Stops the log thread and writes the remaining work. Call after RaftDriver::Stop.
   void Stop();
 
-  // Writes the queued proposals and applies them on this thread, if that is quick. Call it once after a round of proposals.
+  // Writes and applies the queued proposals on this thread, if syncs are fast. Call once after a
+  // round of proposals.
   void Kick(MayBlock may_block);
-  // Leaves the queued proposals to the log thread, which alone writes bulk proposals.
+  // Leaves the queued proposals to the log thread. Only that thread writes bulk proposals.
   void Wake();
   // Writes everything that is ready on this thread, unless another one owns the log. The caller applies the result.
   void Flush();
@@ -63,25 +67,26 @@ class LogPersister {
   // Syncs the log up to an applied `index` in every fsync mode, and waits for that. Returns early if the node stops or
   // the log has failed, because a checkpoint is then the only way to save the data.
   void AwaitSynced(LogIndex index);
-  // Compacts the log up to a checkpoint that has become durable. An error means that the checkpoint does not count.
+  // Compacts the log up to a checkpoint that has become durable. An error fails the checkpoint.
   Status OnCheckpointWritten(const SnapshotMeta& meta) KIWI_EXCLUDES(mu_);
 
-  // Makes compaction keep the entries behind `index` for an archiver, within the same bound as for peers. 0 means
-  // that there is no archiver.
+  // Makes compaction keep the entries after `index` for an archiver, within the same limit as for
+  // peers. 0 means no archiver.
   void SetArchived(LogIndex index) { archived_.store(index); }
   LogIndex archived() const { return archived_.load(); }
   // Returns archived(), or kNoLimit if there is no archiver or its next entry is gone already.
   LogIndex ArchiverHold() const;
 
-  // Runs `repair` on this thread as the log's owner. If the log has failed, this then waits until it works again.
-  // Returns kBusy if either takes more than a few seconds.
+  // Runs `repair` on this thread as the log's owner. If the log has failed, then waits until it
+  // works again. Returns kBusy if either wait takes more than a few seconds.
   Status RepairLog(FunctionRef<Status()> repair);
 
  private:
   enum class Owner : uint8_t { kLogThread, kCheckpointThread, kProposer, kLifecycle };
 
   void Run();
-  // The caller owns the log. It is released afterwards, unless a write has failed.
+  // Writes until no work is left or the owner's limit is reached. The caller must own the log,
+  // which is released afterwards unless a write has failed.
   void Drive(Owner owner);
   bool HasWork() const;
   // Returns false if the write has failed.
@@ -102,13 +107,13 @@ class LogPersister {
   // A failed write keeps the log owned until the log thread has written it again.
   LogWork failed_work_;
   std::atomic<bool> has_failed_work_{false};
-  std::atomic<bool> repair_waits_{false};  // Other owners release the log at once for RepairLog.
+  std::atomic<bool> repair_waits_{false};  // Makes other owners release the log for RepairLog.
 
   std::atomic<LogIndex> archived_{0};
 
   Mutex mu_;
   std::optional<SnapshotMeta> compact_to_ KIWI_GUARDED_BY(mu_);
-  std::atomic<bool> compaction_due_{false};  // It mirrors compact_to_, and changes under the lock.
+  std::atomic<bool> compaction_due_{false};  // Mirrors compact_to_; written under mu_.
 };
 
 }  // namespace kiwi::raft

@@ -1,4 +1,3 @@
-// Collects what the core's Readys want persisted into the next write of the log.
 #pragma once
 
 #include <cstddef>
@@ -15,10 +14,10 @@
 
 namespace kiwi::raft {
 
-// Only the log thread writes this many bytes at once, because other owners of the log may be net loops.
+// Writes of this size are left to the log thread, because other owners may be net loops.
 inline constexpr size_t kInlineWriteBytesMax = 4 << 20;
 
-// Holds one atomic write of the log, and the messages that must wait for it.
+// One atomic write of the log, and the messages that must wait for it.
 struct LogWork {
   std::vector<Entry> entries;
   HardState hard_state;
@@ -26,7 +25,7 @@ struct LogWork {
   bool must_sync = false;  // Votes, terms, memberships and snapshots are synced in every mode.
   std::optional<Membership> membership;
   std::optional<SnapshotMeta> snapshot;
-  std::shared_ptr<SnapshotStage> stage;  // This holds the data of `snapshot`.
+  std::shared_ptr<SnapshotStage> stage;  // the data of `snapshot`
   uint64_t ready_number = 0;
   std::vector<Message> messages;
 
@@ -41,10 +40,10 @@ struct LogWork {
   }
 };
 
-// The class is not thread-safe. The core's lock guards it.
+// Collects the core's Readys into the next write of the log. Guarded by the core's lock.
 class LogWorkBuilder {
  public:
-  // Call this once with the hard state that the log holds at the start.
+  // Call once with the hard state stored in the log.
   void Open(const HardState& stored) { written_ = stored; }
 
   // Moves the parts of `ready` that concern the log into the next write. `stage` holds the data of its snapshot, if any.
@@ -55,7 +54,7 @@ class LogWorkBuilder {
   std::vector<Message> TakeMessages() { return std::exchange(next_.messages, {}); }
 
   const LogWork& next() const { return next_; }
-  // Returns the next write. Unless it is empty, it counts as under way until OnPersisted.
+  // Returns the next write. Unless it is empty, it is in progress until OnPersisted.
   LogWork Take();
   void OnPersisted() { writing_ = false; }
 

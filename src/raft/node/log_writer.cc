@@ -12,7 +12,7 @@ void LogWriter::Wake() {
     if (wanted_) return;
     wanted_ = true;
   }
-  wake_.NotifyOne();  // Under the lock, the woken thread would have to wait again.
+  wake_.NotifyOne();  // Outside the lock, or the woken thread would block on it.
 }
 
 void LogWriter::Sleep(std::chrono::nanoseconds patience) {

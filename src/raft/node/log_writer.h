@@ -1,8 +1,8 @@
 // Writes and syncs a node's Raft log, and measures how long that takes.
 //
-// One thread at a time owns the log. The owner is either a proposing thread, for a bounded number of writes, or
-// the log thread, which sleeps here while it has no work. The measured times decide which of them syncs next
-// (sync_policy.h).
+// One thread at a time owns the log: either a proposing thread, for a bounded number of writes, or
+// the log thread, which sleeps here while it has no work. The measured times decide which of them
+// syncs next (SyncPolicy).
 #pragma once
 
 #include <atomic>
@@ -30,22 +30,22 @@ class LogWriter {
   LogWriter(const NodeOptions& options, Storage* log, Clock* clock)
       : log_(log), clock_(clock), mode_(options.fsync), policy_(options.inline_sync_us) {}
 
-  // --- Any thread may call these to own the log or to wake the log thread. ---
+  // --- Ownership and wake-ups, for any thread ---
   bool Acquire() { return !owned_.exchange(true); }
   // The caller must look for work afterwards, because other threads leave their work to the owner.
   void Release() { owned_.store(false); }
   bool owned() const { return owned_.load(); }
   // Wakes the log thread, or keeps it from sleeping next time.
   void Wake() KIWI_EXCLUDES(mu_);
-  // Makes the log thread wait for Wake, but no longer than `patience`.
+  // Makes the log thread wait for Wake, for at most `timeout`.
   void Sleep(std::chrono::nanoseconds patience) KIWI_EXCLUDES(mu_);
 
-  // --- Only the log's owner calls these. ---
+  // --- For the log's owner only ---
   Status Write(const LogWork& work, bool sync);
-  int64_t sync_ns() const { return policy_.sync_ns(); }  // This is a moving average.
+  int64_t sync_ns() const { return policy_.sync_ns(); }
 
-  // --- Any thread may call these. ---
-  // Syncs the earlier writes that had no sync of their own.
+  // --- For any thread ---
+  // Syncs earlier unsynced writes.
   Status SyncWritten();
   // Makes the log thread call SyncWritten within a second, in every fsync mode.
   void WantSync() { sync_wanted_ = true; }
@@ -56,12 +56,12 @@ class LogWriter {
     Wake();
   }
   bool TakeUrgentSync() { return sync_urgent_.exchange(false); }
-  // Returns the index up to which the log is on the disk.
+  // Returns the index up to which the log is durable.
   LogIndex synced() const { return mark_.index(); }
   // Notes that opening or resuming the log has synced all entries up to `last`.
   void NoteSynced(LogIndex last) { mark_.Written(last, true); }
   FsyncMode mode() const { return mode_; }
-  // Returns true while syncs are so quick that the proposing thread should make them.
+  // Returns true while syncs are fast enough for the proposing thread to perform them.
   bool quick() const { return policy_.Inline(); }
   // Returns how long the running sync has taken so far, or 0 if none runs.
   int64_t sync_age_ns() const {
@@ -79,15 +79,15 @@ class LogWriter {
   Clock* const clock_;
   const FsyncMode mode_;
   std::atomic<bool> owned_{false};
-  std::atomic<bool> dirty_{false};  // Some write has not been synced yet.
+  std::atomic<bool> dirty_{false};  // Some write is not synced yet.
   std::atomic<bool> sync_wanted_{false};
   std::atomic<bool> sync_urgent_{false};
   SyncedMark mark_;
   std::atomic<uint64_t> writes_{0};
   std::atomic<uint64_t> syncs_{0};
-  std::atomic<int64_t> sync_since_ns_{0};  // This is 0 unless a sync runs.
+  std::atomic<int64_t> sync_since_ns_{0};  // 0 unless a sync is running
   metrics::Peak slowest_ns_;
-  // Only the log's owner writes these two.
+  // Written only by the log's owner.
   SyncPolicy policy_;
   metrics::HistogramCell<metrics::CoarseBuckets> sync_times_;
 

@@ -74,15 +74,16 @@ Status Node::Start() {
   return fetcher_.Start([this] { driver_.Update([](Core& core) { core.OnEntriesFetched(); }); });
 }
 
-// Returns once this node leads and has applied its log, or as soon as it is not the only voter or needs help.
-// On a full disk it returns once the node can serve reads. The node then leads when there is room.
+// Returns once this node leads and has applied its log, or as soon as it is not the only voter or
+// needs an operator. On a full disk it returns once reads can be served; the node leads when there
+// is space again.
 Status Node::ServeAlone() {
   const LogIndex replay_from = applied_index();
   for (;;) {
     bool alone = false;
     LogIndex last_index = 0;
     driver_.Inspect([&](const Core& core, const Membership&) {
-      // A node under repair may have got a snapshot from the time when it was alone.
+      // A node under repair may have received a snapshot from when it was the only voter.
       alone = core.votes_alone() && !core.log_maybe_truncated();
       last_index = core.last_index();
     });

@@ -34,14 +34,14 @@
 
 namespace kiwi::raft {
 
-// The owner of the node's files keeps these figures up to date. Any thread may use them.
+// Maintained by the owner of the node's files. Thread-safe.
 struct DamageStats {
-  std::atomic<uint64_t> found{0};     // This counts the damage found since the start.
-  std::atomic<uint64_t> scrubs{0};    // This counts the passes over all files.
+  std::atomic<uint64_t> found{0};  // damage found since the start
+  std::atomic<uint64_t> scrubs{0};  // complete passes over all files
   std::atomic<bool> unhealed{false};  // A damaged file is still in use.
 };
 
-// Holds the node's current stats, for RAFT.STATUS and INFO.
+// The node's current state, for RAFT.STATUS and INFO.
 struct NodeStatus {
   NodeId id = kNoNode;
   NodeId leader = kNoNode;
@@ -62,14 +62,14 @@ struct NodeStatus {
   bool checkpoint_running = false;
   bool checkpoint_ok = true;
   size_t proposals_waiting = 0;
-  std::string storage_error;  // It is empty while the log takes writes.
+  std::string storage_error;  // empty while the log accepts writes
   Membership membership;
-  std::vector<Core::PeerProgress> peers;  // Only a leader has these.
+  std::vector<Core::PeerProgress> peers;  // empty unless leader
   uint64_t forwarded_bytes = 0;
   bool log_maybe_truncated = false;
   bool diverged = false;   // The node keeps committed entries that its leader lacks.
   bool stuck = false;      // The node applies no commands because of a poison record.
-  bool repairing = false;  // The node has lost data or has a damaged file, and is not healed yet.
+  bool repairing = false;  // The node has lost data or has a damaged file.
   uint64_t damage_found = 0;
   uint64_t scrubs = 0;
 };
@@ -77,22 +77,23 @@ struct NodeStatus {
 // Any thread may call the methods after Start, unless they say otherwise.
 class Node {
  public:
-  // The pointers must outlive the node. `resume_log` and `flush_log` are those of LogPersister::Parts.
+  // The pointers must outlive the node. For `resume_log` and `flush_log`, see LogPersister::Parts.
   Node(const NodeOptions& options, Storage* log, std::function<Status()> resume_log,
        std::function<Status()> flush_log, StateMachine* machine, Clock* clock);
   ~Node() { Stop(); }
 
-  // Call this before Start. `schedule_apply(fast)` must soon call ApplyCommitted on a worker, or on a net loop if `fast`.
-  // Any thread may call it, also again before the last call was served.
+  // Call before Start. `schedule_apply(fast)` must arrange a call of ApplyCommitted on a worker, or
+  // on a net loop if `fast`. It is called from any thread, possibly while an earlier request is
+  // still pending.
   void SetScheduler(std::function<void(bool fast)> schedule_apply) {
     schedule_apply_ = std::move(schedule_apply);
   }
-  // Call this before Start, unless the node has no cluster. `peers` must outlive the node's threads.
+  // Call before Start, unless the node has no cluster. `peers` must outlive the node's threads.
   void SetPeers(Peers* peers);
 
-  // Opens the core and starts the threads. The only voter of a cluster also elects itself and applies its whole log, unless
-  // it is stuck. That takes an election timeout if another node may hold a lease.
-  // Returns kConfig if the log names others but there are no peers.
+  // Opens the core and starts the threads. A sole voter also elects itself and applies its whole
+  // log, unless it is stuck. That takes an election timeout if another node may hold a lease.
+  // Returns kConfig if the log names other members but SetPeers was not called.
   Status Start();
   // Fails queued proposals with kShutdown, finishes the appended ones if it can, and syncs the log.
   void Stop();
@@ -100,21 +101,21 @@ class Node {
   bool stopped_clean() const { return stopped_clean_.load(); }
 
   // --- Writes ---
-  // Queues a proposal. Call Kick or WakeLog once after a round of them.
+  // Queues a proposal. Call Kick or WakeLog once after a round of proposals.
   void Propose(Proposal* proposal) { proposer_.Propose(proposal); }
   void Kick(MayBlock may_block) { persister_.Kick(may_block); }
   void WakeLog() { persister_.Wake(); }
   void ApplyCommitted(MayBlock may_block) { applier_.ApplyCommitted(may_block); }
   bool storage_failed() const { return driver_.storage_failed(); }
-  // Returns true while the room that is left in the log is kept for writes that free space.
+  // Returns true while the remaining log space is reserved for writes that free space.
   bool short_of_space() const {
     return checkpoints_.disk_full() || (checkpoints_.failed() && checkpoints_.log_crowded());
   }
-  // Returns why storage_failed or short_of_space holds, or an empty string.
+  // Returns the reason for storage_failed or short_of_space, or an empty string.
   std::string storage_error() const;
 
   // --- Reads ---
-  // Returns true if a linearizable read may run now, at ReadTime(). Otherwise it must AwaitRead.
+  // Returns true if a linearizable read may run now, at ReadTime(). Otherwise call AwaitRead.
   bool ReadAllowed() const { return reads_.ReadAllowed(); }
   void AwaitRead(ReadWaiter* waiter) { driver_.AwaitRead(waiter); }
   // Returns true if this node has applied all writes that were acknowledged more than `staleness_ns` ago. Repeated
@@ -122,7 +123,7 @@ class Node {
   bool FreshWithin(int64_t staleness_ns);
   void SetReadMode(ReadMode mode) { reads_.SetMode(mode); }
   EntryTime ReadTime() const { return entry_clock_.applied(); }
-  // Returns the replicated clock, which runs on between entries.
+  // Returns the replicated clock, which keeps running between entries.
   EntryClock& running_clock() { return entry_clock_; }
 
   // --- State ---

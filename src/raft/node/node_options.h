@@ -1,4 +1,4 @@
-// Holds the options of a Node and its parts.
+// Options of a Node and its parts.
 #pragma once
 
 #include <algorithm>
@@ -13,18 +13,19 @@
 namespace kiwi::raft {
 
 enum class FsyncMode : uint8_t { kAlways, kEverysec, kNo };
-// A leader proves that nobody else leads by its lease, which needs bounded clock drift, or by asking a quorum.
+// How a leader proves that no other node leads: by its lease, which needs bounded clock drift, or
+// by asking a quorum.
 enum class ReadMode : uint8_t { kLease, kReadIndex };
 
-// Says when checkpoints are written, and how fast. Checkpointer::SetPolicy changes it while the node runs.
+// When checkpoints are written, and how fast. Changed at run time by Checkpointer::SetPolicy.
 struct CheckpointPolicy {
   // A checkpoint is due once the log has grown by this many bytes and by this share of the state's size.
   uint64_t growth_bytes = 48ULL << 20;
   uint64_t growth_percent = 100;
-  uint64_t entries = 0;  // A checkpoint is also due after this many entries, unless it is 0.
+  uint64_t entries = 0;  // Also due after this many entries; 0: never.
   // Beyond this size, proposals wait for the log to shrink, or fail if the last checkpoint failed.
   uint64_t log_max_bytes = 500ULL << 20;
-  // A checkpoint is written no faster, unless the log's growth demands it. 0 means no limit.
+  // Rate limit for writing a checkpoint, exceeded if the log grows too fast. 0: none.
   uint64_t bytes_per_second = 0;
 };
 
@@ -32,26 +33,26 @@ struct NodeOptions {
   CoreOptions core;
   FsyncMode fsync = FsyncMode::kAlways;
   bool log_on_disk = true;           // Without a disk, no entry ever counts as synced.
-  size_t max_entry_bytes = 1 << 20;  // This limits the records that are batched into one entry.
+  size_t max_entry_bytes = 1 << 20;  // of the records batched into one entry
   CheckpointPolicy checkpoints;
-  int64_t storage_retry_ms = 200;      // A failed log is tried again at this interval.
-  int64_t checkpoint_retry_ms = 1000;  // A failed checkpoint is tried again no sooner than this.
-  // While syncs take less than this, the proposing thread syncs the log itself, because a handoff to the log thread
-  // costs more (sync_policy.h). 0 turns that off.
+  int64_t storage_retry_ms = 200;  // retry interval of a failed log
+  int64_t checkpoint_retry_ms = 1000;  // minimum pause after a failed checkpoint
+  // While syncs take less than this, the proposing thread syncs the log itself, because a handoff
+  // to the log thread costs more (SyncPolicy). 0: never.
   int64_t inline_sync_us = 300;
-  EntryTime clock;     // The replicated clock of the state machine at the start.
+  EntryTime clock;  // the state machine's replicated clock at start
   ApplyMark last_run;  // The mark of the previous run.
   ReadMode read_mode = ReadMode::kLease;
   // Reads and writes wait this long for a leader. A write in doubt waits twice as long for its outcome.
   int64_t leader_wait_ms = 1500;
-  size_t forward_window_bytes = 32 << 20;      // This limits the open forwarded writes.
-  uint64_t incarnation = 0;                    // This is InitialState::incarnation of the log.
-  uint64_t feature_level = kBaseFeatureLevel;  // The state machine supports levels up to this one.
+  size_t forward_window_bytes = 32 << 20;  // of forwarded writes in flight
+  uint64_t incarnation = 0;  // the log's InitialState::incarnation
+  uint64_t feature_level = kBaseFeatureLevel;  // highest level of the state machine
 
   int64_t tick_ns() const { return core.tick_ms * 1'000'000; }
   int64_t leader_wait_ns() const { return leader_wait_ms * 1'000'000; }
   int64_t outcome_wait_ns() const { return 2 * leader_wait_ns(); }
-  // Returns the time without a leader after which a node has lost its cluster, and is not just in an election.
+  // Returns the leaderless time after which a node counts as isolated, and not just in an election.
   int64_t isolated_after_ns() const {
     return std::max(outcome_wait_ns(), 2 * tick_ns() * core.election_ticks_end());
   }

@@ -1,6 +1,7 @@
-// Defines how a node reaches the other nodes. The server implements the interface with the transport.
+// How a node reaches the other nodes. The server implements this with the transport.
 //
-// No method may block. The node calls them from any thread, also under its locks, so they must not call the node.
+// No method may block or call back into the node: they are called from any thread, also under the
+// node's locks.
 #pragma once
 
 #include <string>
@@ -23,12 +24,12 @@ class Peers {
   virtual Status Forward(NodeId leader, std::string proposals) = 0;
   // Sends refusals to the node that forwarded the proposals. They are lost if the connection breaks.
   virtual void AnswerForward(NodeId origin, std::string answer) = 0;
-  // The node calls this at its start, and whenever a new membership has reached its disk. Removed nodes must stay
-  // connected until then, because a restart could still need their votes.
+  // Called at start, and whenever a new membership is durable. Removed nodes must stay connected
+  // until then, because a restart could still need their votes.
   virtual void MembersChanged(const Membership& membership) = 0;
-  // Tells all members the leader's time of the replicated clock.
+  // Sends the leader's time of the replicated clock to all members.
   virtual void TellTime(int64_t /*leader_us*/) {}
-  // Asks a member how much of its log is on its disk. An answer goes to ReplicaProgress::OnSyncedTold.
+  // Asks a member how much of its log is durable. The answer goes to ReplicaProgress::OnSyncedTold.
   virtual void AskSynced(NodeId /*peer*/, LogIndex /*wanted*/) {}
   // Sends an encoded PoisonReport, which may be lost. It goes to PoisonResolver::OnReport.
   virtual void SendPoisonReport(NodeId /*peer*/, const std::string& /*report*/) {}

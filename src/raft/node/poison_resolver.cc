@@ -14,7 +14,8 @@ constexpr int64_t kReportIntervalNs = 50'000'000;
 constexpr int64_t kReportLifeNs = 2'000'000'000;
 constexpr auto kConsentPoll = std::chrono::milliseconds(10);
 
-// Such a leader has committed an entry of its term, knows all memberships, and has no void entry under way.
+// Such a leader has committed an entry of its term, knows all memberships, and has no void entry
+// pending.
 bool LeadsAndHasSeenAll(const Core& core) {
   return core.role() == Role::kLeader && core.applied_index() == core.last_index();
 }
@@ -80,7 +81,8 @@ void PoisonResolver::Resolve(Core& core) {
              obstacle_);
   }
   waits_ = LeadsAndHasSeenAll(core) && !verdict.obstacle.empty();
-  // A target may be unable to campaign. Between two attempts it can recover, and the next one takes another target.
+  // A target may be unable to campaign, so rotate through the targets, with time to recover in
+  // between.
   if (core.role() == Role::kLeader && !verdict.ahead.empty() &&
       clock_->MonotonicNs() >= next_handover_ns_) {
     next_handover_ns_ = clock_->MonotonicNs() + options_.isolated_after_ns();

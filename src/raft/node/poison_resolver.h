@@ -19,24 +19,25 @@
 
 namespace kiwi::raft {
 
-// The class is thread-safe. Its lock is taken after that of the driver.
+// Thread-safe. Its lock is taken after the driver's.
 class PoisonResolver {
  public:
   // The collaborators must outlive every call.
   PoisonResolver(const NodeOptions& options, RaftDriver* driver, const AppliedState* applied,
                  Clock* clock)
       : options_(options), driver_(driver), applied_(applied), clock_(clock) {}
-  // Call this before the node starts.
+  // Call before the node starts.
   void SetPeers(Peers* peers) { peers_ = peers; }
 
-  // The applier calls this after each change, before it tells the core how far it has seen the log.
+  // Called by the applier after each change, before it reports its progress to the core.
   void Publish(const PoisonTracker& tracker, bool mark_stored) KIWI_EXCLUDES(mu_);
-  // Only the tick thread calls this.
+  // Tick thread only.
   void Tick() KIWI_EXCLUDES(mu_);
   // Ignores a malformed report.
   void OnReport(NodeId from, std::string_view bytes) KIWI_EXCLUDES(mu_);
-  // Voids the record with an operator's consent, and waits for the commit. kNotLeader; kBusy: try again;
-  // kInvalidArgument: this node is not stuck there, or a voter has got further; kAborted: the outcome is unknown.
+  // Voids the record on an operator's request, and waits for the commit. Errors: kNotLeader; kBusy:
+  // try again; kInvalidArgument: this node is not stuck there, or a voter has got further;
+  // kAborted: the outcome is unknown.
   Status Void(RecordPosition position) KIWI_EXCLUDES(mu_);
 
   // Returns true while this node is stuck or spoiled, and so must refuse clients.
@@ -47,7 +48,7 @@ class PoisonResolver {
   bool needs_snapshot() const { return holds() && needs_snapshot_.load(); }
   // Returns the position of the record at which this node is stuck, or an empty string.
   std::string StuckAt() const KIWI_EXCLUDES(mu_);
-  // Tells an operator why this node holds. Returns an empty string if it does not.
+  // Explains the hold to an operator. Returns an empty string if there is none.
   std::string Explain() const KIWI_EXCLUDES(mu_);
 
  private:
@@ -70,7 +71,7 @@ class PoisonResolver {
   std::atomic<bool> holds_{false};
   std::atomic<bool> waits_{false};
   std::atomic<bool> needs_snapshot_{false};
-  // Only the tick thread uses these.
+  // Tick thread only.
   int64_t next_tick_ns_ = 0;
   int64_t next_handover_ns_ = 0;
   size_t handovers_ = 0;

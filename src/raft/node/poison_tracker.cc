@@ -14,7 +14,7 @@ namespace {
 constexpr uint32_t kFailuresMax = 2;
 constexpr RecordPosition kNoBound = {.index = std::numeric_limits<LogIndex>::max()};
 
-// A new log of a member enters as a learner, and a change without steps drops the outgoing voters.
+// A member with a new log returns as a learner, and an empty change drops the outgoing voters.
 bool MayDropDisk(const Entry& entry) {
   if (entry.type != EntryType::kConfChange) return false;
   const Result<ConfChange> change = DecodeConfChange(entry.bytes());
@@ -43,7 +43,8 @@ std::string_view FindGap(const PoisonReport* report, const PoisonReport& own, co
 
 ApplyMark MarkRule::Failure(RecordPosition position, Term term, bool certain) const {
   ApplyMark mark = idle;
-  // Memory may run out at another record each time. But two kills in different records are no pattern.
+  // Memory may run out at a different record each time, so an earlier crash counts as a repeat. Two
+  // kills in different records do not.
   const bool again = certain ? position <= last_run.position : position == last_run.position;
   mark.position = position;
   mark.term = term;
@@ -96,7 +97,7 @@ PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membe
   return verdict;
 }
 
-// Entries that the leader has applied may still bring a void.
+// Waits for all entries that the leader has applied, because they may include a void entry.
 bool NeedsSnapshot(const Hold& hold, LogIndex seen, const PoisonReport& leader) {
   return leader.applied >= hold.position.index && seen >= leader.applied;
 }
@@ -115,7 +116,8 @@ PoisonTracker::PoisonTracker(const ApplyMark& last_run, LogIndex applied, LogInd
 
 MarkRule PoisonTracker::rule() const {
   MarkRule rule{.idle = stuck_ ? last_run_ : ApplyMark(), .last_run = last_run_, .bound = bound_};
-  // Without proof there is no promise, and a restart tries the record again, perhaps with more memory.
+  // Without proof the node has promised nothing, so a restart retries the record, perhaps with more
+  // memory.
   rule.idle.stuck = rule.idle.proof && !KIWI_MUTANT(kPromiseBroken);
   rule.idle.void_index = void_index_;
   rule.idle.void_term = void_term_;

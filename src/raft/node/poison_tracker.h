@@ -1,17 +1,21 @@
-// Decides what a node does about a poison record: a command, transaction or script in which the applier crashes or
-// hangs. Every node applies it, and applies it again at each start, so it would stop the cluster for good
-// (docs/decisions/048-poison-records.md).
+// Decides what a node does about a poison record: a command, transaction or script on which the
+// applier crashes or hangs. Every node applies it, and applies it again at each start, so it would
+// stop the cluster permanently (docs/decisions/048-poison-records.md). The terms are:
 //
-//   Mark      A node that fails in record P stores a mark and restarts. If it fails there again, it is stuck.
-//   Hold      A stuck node applies no commands. It still follows the log and applies membership changes, so it can vote
-//             and lead. When the hold ends, it reads the entries that it has passed over from the log.
-//   Proof     A node has proof if none of its runs can have finished P. It then never tries P again, so its report
-//             stays true however late it arrives.
-//   Void      If all disks since P are stuck with proof, nobody has acknowledged P or anything after it. The leader logs
-//             a void entry, and all nodes skip P. On less evidence only an operator may void P.
+// - Mark: a node that fails in record P stores a mark and restarts. If it fails there again, it is
+//   stuck.
+// - Hold: a stuck node applies no commands. It still follows the log and applies membership
+//   changes, so it can vote and lead. When the hold ends, it reads the skipped entries from the
+//   log.
+// - Proof: a node has proof if none of its runs can have finished P. It then never tries P again,
+//   so its report stays true however late it arrives.
+// - Void: if all disks since P are stuck with proof, no node has acknowledged P or anything after
+//   it. The leader logs a void entry, and all nodes skip P. On less evidence, only an operator may
+//   void P.
 //
-// No checkpoint ends between a record and its void entry. So a node that meets a void entry after it has applied the
-// record has finished the record. Its state is spoiled, and it holds until a snapshot replaces the state.
+// No checkpoint ends between a record and its void entry. So a node that meets a void entry for a
+// record that it has applied must have finished that record. Its state is spoiled, and it holds
+// until a snapshot replaces the state.
 //
 // Nothing in this file does I/O, reads a clock or is thread-safe.
 #pragma once
@@ -37,36 +41,36 @@ struct ApplyMark {
   uint32_t failures = 0;    // Consecutive runs that failed without getting further.
   bool stuck = false;       // The next run must not try it.
   bool proof = false;       // No run has finished it.
-  // The newest void entry. A run looks ahead to it before it applies anything.
+  // The newest void entry. A run scans ahead to it before applying anything.
   LogIndex void_index = 0;
   Term void_term = 0;
 };
 
 // Tells the host which mark to store at any moment.
 struct MarkRule {
-  ApplyMark idle;  // The mark while no record is in trouble.
+  ApplyMark idle;  // The mark outside a failing record.
   ApplyMark last_run;
   RecordPosition bound;  // No earlier run has finished this record or a later one.
 
-  // Returns the mark for a run that ends in this record. It is `certain` if the record cannot finish any more.
-  // A signal handler may call this.
+  // Returns the mark for a run that ends in this record. `certain` means that the record can no
+  // longer finish. Async-signal-safe.
   ApplyMark Failure(RecordPosition position, Term term, bool certain) const;
 };
 
 struct RecordSummary {
   std::string command;    // Empty if the record was not seen yet.
-  bool internal = false;  // The server has logged it for itself, and may depend on it.
+  bool internal = false;  // Logged by the server itself, which may depend on it.
 };
 
 // The reason why a node applies no commands.
 struct Hold {
-  // The record at which the node is stuck; if it is only spoiled, the void entry.
+  // The record at which the node is stuck, or the void entry if it is only spoiled.
   RecordPosition position;
   RecordSummary record;
   bool disk_left = false;  // A member may have been removed or replaced since the record.
 };
 
-// A node that holds sends this to all members, and the others answer with theirs.
+// Sent to all members by a node on hold. The others answer with their own reports.
 struct PoisonReport {
   uint64_t incarnation = 0;
   LogIndex applied = 0;
@@ -76,7 +80,8 @@ struct PoisonReport {
   bool spoiled = false;
 
   bool holds() const { return stuck.index != 0 || spoiled; }
-  // Sets `applied`, unless the node holds or has yet to apply its newest void entry: no snapshot of it would help.
+  // Sets `applied`, unless the node is on hold or has not applied its newest void entry: a snapshot
+  // from it would not help then.
   PoisonReport WithApplied(LogIndex index, LogIndex void_index) const;
   static auto Fields(auto& r) {
     return std::tie(r.incarnation, r.applied, r.stuck.index, r.stuck.record, r.term, r.proof,
@@ -86,11 +91,11 @@ struct PoisonReport {
 
 struct PoisonVerdict {
   std::vector<NodeId> ahead;  // Voters that have got further. One of them should lead.
-  std::string obstacle;  // Why the record must not be voided without an operator. Empty: it may be.
+  std::string obstacle;  // Why only an operator may void the record; empty if the leader may.
 };
 
-// Judges the hold of node `self`, whose own report must be among `reports`. The verdict may be acted on only by a
-// leader that has seen its whole log.
+// Judges the hold of node `self`, whose own report must be among `reports`. Only a leader that has
+// seen its whole log may act on the verdict.
 PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membership,
                           const std::map<NodeId, PoisonReport>& reports);
 // Returns true if only a snapshot of this leader can end the hold of a follower that has seen the log up to `seen`.
@@ -100,15 +105,16 @@ bool NeedsSnapshot(const Hold& hold, LogIndex seen, const PoisonReport& leader);
 class PoisonTracker {
  public:
   PoisonTracker() = default;
-  // The state contains the entries up to `applied`. The log is not complete if it may have lost entries.
+  // The state contains the entries up to `applied`. `log_complete` is false if the log may have
+  // lost entries.
   PoisonTracker(const ApplyMark& last_run, LogIndex applied, LogIndex last_index,
                 bool log_complete);
 
-  // The host must have stored rule().idle durably before it applies an entry or sends a proof. It must store it anew
-  // after each call of the methods below, except when OnCommitted returns false.
+  // The host must store rule().idle durably before it applies an entry or sends a proof. It must
+  // store it again after each of the methods below, unless OnCommitted returns false.
   MarkRule rule() const;
-  // Takes each committed entry once, in order, before it is applied or passed over. The host must skip the record that
-  // the entry voids. Returns true if the mark must be stored again.
+  // Call once for each committed entry, in order, before it is applied or skipped. The host must
+  // skip the record that the entry voids. Returns true if the mark must be stored again.
   bool OnCommitted(const Entry& entry, LogIndex applied);
   void OnSnapshot(const SnapshotMeta& meta);
   // While the log may lack entries that this node has applied, a failure proves nothing.
@@ -119,14 +125,14 @@ class PoisonTracker {
   // Describes the record at which this node is stuck.
   void SetRecord(RecordSummary record) { record_ = std::move(record); }
 
-  // Returns false while the host must pass over entries.
+  // Returns false while the host must skip entries.
   bool may_apply() const { return !stuck_ && !spoiled_ && !removed_ && !LooksAhead(); }
   // Returns false between a record and its void entry.
   bool MayCheckpoint(LogIndex applied) const;
   bool log_complete() const { return log_complete_; }
   LogIndex seen() const { return seen_index_; }
   LogIndex void_index() const { return void_index_; }
-  // Returns nothing unless the node is stuck or spoiled.
+  // Returns nullopt unless the node is stuck or spoiled.
   std::optional<Hold> hold() const;
   // Leaves out the incarnation and the applied index.
   PoisonReport report() const;

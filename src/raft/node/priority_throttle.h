@@ -1,5 +1,3 @@
-// Limits the less urgent writes that a leader batches ahead of its applier. Writes are applied in log order, so an
-// urgent one waits for all that were batched before it.
 #pragma once
 
 #include <algorithm>
@@ -11,7 +9,9 @@
 
 namespace kiwi::raft {
 
-// The class is not thread-safe. The proposer's lock guards it.
+// Limits how many low-priority writes a leader batches ahead of its applier. Writes are applied in
+// log order, so an urgent one waits for all that were batched before it. Guarded by the proposer's
+// lock.
 class PriorityThrottle {
  public:
   // Notes that the entry at `index` holds `bytes` of less urgent writes.
@@ -31,7 +31,7 @@ class PriorityThrottle {
     const size_t wanted = kLeastBytes + kBytesPerUs * static_cast<size_t>(commit_ns_ / 1000);
     return wanted > bytes_ ? wanted - bytes_ : 0;
   }
-  // Forgets all entries. Call this when the leader changes, because they may never be applied.
+  // Forgets all entries. Call when the leader changes, because they may never be applied.
   void Clear() {
     entries_.clear();
     bytes_ = 0;
@@ -39,7 +39,7 @@ class PriorityThrottle {
 
  private:
   static constexpr size_t kLeastBytes = size_t{16} << 10;
-  static constexpr size_t kBytesPerUs = 16;  // A CPU core applies small SETs slightly faster.
+  static constexpr size_t kBytesPerUs = 16;  // slightly below the apply rate of small SETs
   static constexpr int64_t kLongestNs = 50'000'000;
 
   struct Batched {
@@ -48,7 +48,7 @@ class PriorityThrottle {
   };
   std::deque<Batched> entries_;
   size_t bytes_ = 0;
-  int64_t commit_ns_ = 0;  // This is a moving average.
+  int64_t commit_ns_ = 0;  // moving average
 };
 
 }  // namespace kiwi::raft

@@ -85,7 +85,7 @@ ProposalQueue::Taken ProposalQueue::Take(size_t max_bytes, Bulk bulk, std::vecto
   return taken;
 }
 
-// Returns how many bytes it has taken.
+// Returns the bytes taken.
 size_t ProposalQueue::TakeOthers(size_t max_bytes, size_t lower_max, std::vector<Proposal*>* out,
                                  Taken* taken) {
   size_t bytes = 0;

@@ -1,4 +1,4 @@
-// Defines the writes that wait to enter the log, and how their owners learn the result.
+// Proposals: writes that wait to enter the log.
 #pragma once
 
 #include <array>
@@ -18,17 +18,17 @@ namespace kiwi::raft {
 
 // A proposal needs at most this many bytes besides its records, in an entry or in a forwarded message.
 inline constexpr size_t kProposalOverhead = 192;
-// This limits the records of one proposal. The rest of an entry is its envelope.
+// Limit for the records of one proposal. The rest of an entry is its envelope.
 inline constexpr size_t kProposalBytesMax = kEntryBytesMax - kProposalOverhead - 64;
-// This limits one record, which is a command, or a transaction with its watched keys. A connection's batch has at
-// most one large record, and small ones beside it.
+// Limit for one record: a command, or a transaction with its watched keys. A connection's batch has
+// at most one large record, plus small ones.
 inline constexpr size_t kRecordBytesMax = size_t{1} << 30;
 static_assert(kRecordBytesMax + (size_t{64} << 20) <= kProposalBytesMax);
 
 // Each error but kUnknown proves that the proposal never takes effect. The numbers are sent between nodes.
 enum class ProposalError : uint8_t {
   kNotLeader,  // No leader has taken the proposal.
-  kStorage,    // The log cannot be written, because a disk is full or fails.
+  kStorage,  // The log cannot be written: a disk is full or failing.
   kShutdown,   // The server is shutting down.
   kUnknown,    // The proposal may have taken effect, or may still do so.
   // The leader cannot decode the forwarded records.
@@ -38,16 +38,16 @@ enum class ProposalError : uint8_t {
   kOutOfMemory,  // The leader has too little memory for the proposal.
 };
 
-// Holds the times at which a proposal reached each step, in Ticks (base/clock.h). A time is 0 if this node has not
-// seen the step. A follower knows only `proposed`, the time at which it forwarded the proposal.
+// When a proposal reached each step, in Ticks (base/ticks.h); 0 if this node has not seen the step.
+// A follower knows only `proposed`, the time at which it forwarded the proposal.
 struct LogTimes {
   uint64_t proposed = 0;  // The entry was built.
-  uint64_t synced = 0;    // The entry reached this node's disk. This stays 0 if it committed first.
+  uint64_t synced = 0;  // The entry was synced locally; 0 if it committed first.
   uint64_t committed = 0;  // This node learned of the commit.
 };
 
-// Holds the records of one connection's batch (entry_codec.h), in order. Its owner keeps it alive until the state
-// machine has applied it or Failed was called. Exactly one of the two happens.
+// The records of one connection's batch (entry_codec.h), in order. Its owner keeps it alive until
+// the state machine has applied it or Failed was called. Exactly one of the two happens.
 class Proposal {
  public:
   virtual ~Proposal() = default;
@@ -63,14 +63,15 @@ class Proposal {
   virtual bool has_client() const { return true; }
   // Returns an estimate of the bytes that applying the proposal adds to the state.
   virtual uint64_t growth() const { return 0; }
-  // Ends the proposal without applying it. Any thread may call this, also under the node's locks.
+  // Ends the proposal without applying it. Called from any thread, also under the node's locks.
   virtual void Failed(ProposalError error) = 0;
-  // Returns true if the proposal should be proposed again after its attempt was lost with a leader or a connection.
-  // Any thread may call this.
+  // Returns true if the proposal should be retried after it was lost with a leader or a connection.
+  // Called from any thread.
   virtual bool WantsRetry() const { return true; }
   // Returns the term for which another node has forwarded the proposal, or 0 if it is this node's own.
   virtual Term remote_term() const { return 0; }
-  // The records of a remote proposal are applied like those of a foreign entry, and then Release is called.
+  // A remote proposal's records are applied like those of another node's entry, followed by
+  // Release.
   bool remote() const { return remote_term() != 0; }
   virtual void Release() {}
   // Returns where the node records the proposal's times until it ends, or null if nobody needs them.
@@ -79,16 +80,16 @@ class Proposal {
   virtual EntryTrace trace() const { return {}; }
 };
 
-// Pairs a forwarded proposal with the number by which its node recognises it in the log.
+// A forwarded proposal, and the number by which its node recognises it in the log.
 struct SequencedProposal {
   uint64_t sequence = 0;
   Proposal* proposal = nullptr;
 };
 
-// Holds the proposals that wait for an entry. Higher priorities come first, unless weights are set so that none
-// starves. Proposals of one priority keep their order. Bulk proposals have a queue of their own.
+// Proposals that wait for an entry. Higher priorities come first, unless weights are set to prevent
+// starvation. Proposals of one priority keep their order. Bulk proposals have their own queue.
 //
-// The class is thread-safe. Its size is bounded, because each connection has one proposal at a time, or a few
+// Thread-safe. Its size is bounded, because each connection has one proposal at a time, or a few
 // pieces of one.
 class ProposalQueue {
  public:
@@ -96,19 +97,21 @@ class ProposalQueue {
   void SetScheduling(bool weighted, const Weights& weights) KIWI_EXCLUDES(mu_);
   // Returns false if the queue is closed and has not taken the proposal.
   [[nodiscard]] bool Push(Proposal* proposal) KIWI_EXCLUDES(mu_);
-  // Returns proposals to the heads of their queues, in their order. Returns false as Push does.
+  // Puts proposals back at the heads of their queues, in order. Returns false if the queue is
+  // closed.
   [[nodiscard]] bool PushFront(std::span<Proposal* const> proposals) KIWI_EXCLUDES(mu_);
   // Refuses new proposals from now on, because nobody would take them out.
   void Close() KIWI_EXCLUDES(mu_);
   enum class Bulk : uint8_t { kLeave, kTake };
-  // Describes the throttled proposals. Those are less urgent than some proposal of the last second.
+  // How Take treated throttled proposals: those less urgent than some proposal of the last second.
   struct Taken {
-    size_t lower_bytes = 0;    // Take has taken this many bytes of them.
-    bool lower_waits = false;  // Take has left some because of `lower_max`.
+    size_t lower_bytes = 0;  // bytes taken
+    bool lower_waits = false;  // Some were left because of `lower_max`.
   };
-  // Takes proposals until their records reach `max_bytes`, but at least one if there is any. With Bulk::kTake, it also
-  // takes at least one bulk proposal. It takes only one beside ordinary proposals, which would wait for the disk with
-  // all of them. Throttled proposals get about `lower_max` bytes, unless weights are set.
+  // Takes proposals until their records reach `max_bytes`, and at least one if there is any.
+  // Bulk::kTake also takes at least one bulk proposal, but no more than one together with ordinary
+  // proposals, which would have to wait for all of them to be written. Throttled proposals get
+  // about `lower_max` bytes, unless weights are set.
   Taken Take(size_t max_bytes, Bulk bulk, std::vector<Proposal*>* out, size_t lower_max = SIZE_MAX)
       KIWI_EXCLUDES(mu_);
   void TakeAll(std::vector<Proposal*>* out) KIWI_EXCLUDES(mu_);
@@ -133,12 +136,12 @@ class ProposalQueue {
   bool weighted_ KIWI_GUARDED_BY(mu_) = false;
   Weights weights_ KIWI_GUARDED_BY(mu_) = {};
   runtime::SmoothWeights<runtime::kPriorityCount> turns_ KIWI_GUARDED_BY(mu_);
-  // This priority begins the next entry, because the last one had no room for it in its turn.
+  // The priority that starts the next entry, because its turn came when the last entry was full.
   size_t owed_ KIWI_GUARDED_BY(mu_) = runtime::kPriorityCount;
-  size_t size_ KIWI_GUARDED_BY(mu_) = 0;    // This does not count bulk_.
-  size_t remote_ KIWI_GUARDED_BY(mu_) = 0;  // This counts the proposals of other nodes.
+  size_t size_ KIWI_GUARDED_BY(mu_) = 0;  // excludes bulk_
+  size_t remote_ KIWI_GUARDED_BY(mu_) = 0;  // proposals of other nodes
   bool closed_ KIWI_GUARDED_BY(mu_) = false;
-  // These hold the highest priority that clients have used in the last second, and its last use in Ticks.
+  // The highest priority that clients have used in the last second, and its last use in Ticks.
   size_t urgent_level_ KIWI_GUARDED_BY(mu_) = runtime::kPriorityCount - 1;
   uint64_t urgent_at_ KIWI_GUARDED_BY(mu_) = 0;
 };

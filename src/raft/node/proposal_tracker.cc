@@ -8,7 +8,7 @@
 namespace kiwi::raft {
 namespace {
 
-// Each start of a follower adds one sender for the rest of the term. Beyond this number the leader takes no more.
+// Limit of senders per term. Each restart of a follower adds one.
 constexpr size_t kSendersMax = 65536;
 
 void MoveAll(std::vector<Proposal*>* from, std::vector<Proposal*>* to) {
@@ -75,7 +75,7 @@ std::optional<AppendedEntry> ProposalTracker::OnCommitted(Term term, LogIndex in
   return std::nullopt;
 }
 
-// The snapshot does not tell which entries it contains.
+// A snapshot does not reveal whether it contains this node's entries.
 void ProposalTracker::OnSnapshotAccepted(LogIndex index, Outcomes* outcomes) {
   if (KIWI_MUTANT(kSnapshotKeepsAppended)) return;
   for (; !appended_.empty() && appended_.front().entry.index <= index; appended_.pop_front()) {

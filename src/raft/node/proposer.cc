@@ -14,7 +14,7 @@ namespace {
 
 constexpr size_t kEnvelopeBytesMax = 32;
 static_assert(kProposalBytesMax + kProposalOverhead + kEnvelopeBytesMax <= kEntryBytesMax);
-// A copy of this size takes longer than anybody should wait for a lock.
+// Copies of this size run without the locks.
 constexpr size_t kLargeCopyBytes = 256 << 10;
 
 void FailAll(const std::vector<Proposal*>& proposals, ProposalError error) {
@@ -111,7 +111,7 @@ bool Proposer::PrepareToForward() {
     return false;
   }
   if (tracker_.must_resend()) {
-    // This copies under the lock, because the applier may finish these proposals at any time.
+    // Copy under the lock, because the applier may finish these proposals at any time.
     const std::vector<SequencedProposal> open = tracker_.ProposalsToResend();
     if (!open.empty() &&
         !peers_->Forward(tracker_.leader(), EncodeForward(incarnation_, tracker_.term(), open))
@@ -183,7 +183,7 @@ void Proposer::Append(Core& core, const Round& round, Draft draft) {
     }
   });
 
-  // The time stamp and the forwarded proposals are valid for their term only.
+  // The timestamp and the forwarded proposals are valid only in their term.
   Result<ProposeResult> proposed = Status(StatusCode::kNotLeader, "the term is over");
   if (core.term() == entry.term) proposed = core.Propose(std::move(payload));
   if (!proposed.ok()) {
@@ -248,7 +248,7 @@ void Proposer::Unblock() {
   parts_.writer->Wake();
 }
 
-// --- The fate of proposals ---
+// --- Outcomes ---
 
 void Proposer::OnLeaderChanged(Term term, NodeId leader) {
   MutexLock lock(mu_);

@@ -1,5 +1,5 @@
-// Takes proposals from the queue into the log: a leader batches them into entries, and a follower forwards them to
-// the leader. Carries out what the ProposalTracker decides about them afterwards.
+// Moves proposals from the queue into the log: a leader batches them into entries, and a follower
+// forwards them to the leader. Afterwards it retries or fails them as the ProposalTracker decides.
 #pragma once
 
 #include <atomic>
@@ -29,7 +29,7 @@
 
 namespace kiwi::raft {
 
-// The class is thread-safe. Its lock is taken after the core's, and Proposal::Failed may run under both.
+// Thread-safe. Its lock is taken after the core's, and Proposal::Failed may run under both.
 class Proposer final : public ForwardedProposals {
  public:
   // All of these must outlive the proposer.
@@ -41,18 +41,18 @@ class Proposer final : public ForwardedProposals {
     const Checkpointer* checkpoints = nullptr;
     LogWriter* writer = nullptr;
   };
-  // Describes one call of Batch.
+  // Arguments of one call of Batch.
   struct Round {
     // The leader has applied all entries of earlier terms.
     bool may_append = false;
     // The caller may be a net loop, so large and bulk proposals must wait.
     bool inline_caller = false;
-    // This runs its argument without the core's lock, so that a long copy delays no heartbeat.
+    // Runs its argument without the core's lock, so that a long copy delays no heartbeat.
     FunctionRef<void(FunctionRef<void()>)> unlocked;
   };
 
   Proposer(const NodeOptions& options, const Parts& parts);
-  // Call this before the node starts. Without peers, the node is a cluster of its own.
+  // Call before the node starts. Without peers, the node is a cluster of one.
   void SetPeers(Peers* peers) { peers_ = peers; }
 
   // Queues the proposal, or fails it at once.
@@ -67,8 +67,9 @@ class Proposer final : public ForwardedProposals {
   size_t forwarded_bytes() const KIWI_EXCLUDES(mu_);
   size_t CountAppended() const KIWI_EXCLUDES(mu_);
 
-  // --- The driver calls these under the core's lock. ---
-  // Builds or forwards one batch. Only the log's owner calls this. Returns false if the log thread must do it instead.
+  // --- For the driver, under the core's lock ---
+  // Builds or forwards one batch; log owner only. Returns false if the log thread must do it
+  // instead.
   bool Batch(Core& core, const Round& round) KIWI_EXCLUDES(mu_);
   void OnLeaderChanged(Term term, NodeId leader) KIWI_EXCLUDES(mu_);
   // Returns the committed entry's proposals if this node built it.
@@ -76,23 +77,25 @@ class Proposer final : public ForwardedProposals {
   void OnSynced(LogIndex index) KIWI_EXCLUDES(mu_);
   void OnSnapshotAccepted(LogIndex index) KIWI_EXCLUDES(mu_);
 
-  // --- The thread that applies entries calls these. ---
+  // --- For the applier ---
   Proposal* TakeForwarded(uint64_t incarnation, uint64_t sequence) override KIWI_EXCLUDES(mu_);
   void OnApplied(Term term) KIWI_EXCLUDES(mu_);
   void OnSnapshotInstalled(Term term) KIWI_EXCLUDES(mu_);
 
-  // --- The transport's thread calls these. ---
+  // --- For the transport's thread ---
   void OnForward(NodeId from, std::string message) KIWI_EXCLUDES(mu_);
   void OnForwardAnswer(std::string_view answer) KIWI_EXCLUDES(mu_);
-  // Call this before a new connection to `peer` can carry messages.
+  // Call before a new connection to `peer` can carry messages.
   void OnLinkDown(NodeId peer) KIWI_EXCLUDES(mu_);
   // Makes the log's owner try again with the proposals that wait.
   void Unblock();
 
-  // Ends the proposals that have waited too long, and retries the others. While the node is `catching_up` with committed
-  // entries, proposals in doubt wait on, because those entries may settle them.
+  // Ends proposals that have waited too long, and retries the others. While the node is
+  // `catching_up` with committed entries, proposals in doubt keep waiting, because those entries
+  // may settle them.
   void Tick(bool catching_up) KIWI_EXCLUDES(mu_);
-  // Makes Propose fail with `error`, which is kStorage or kShutdown, or ends that. A shutdown is final.
+  // Makes Propose fail with `error` (kStorage or kShutdown), or succeed again if it is nullopt. A
+  // shutdown is final.
   void SetRefusal(std::optional<ProposalError> error) KIWI_EXCLUDES(mu_);
   // Fails the queued proposals with `error`, and gives up on the forwarded ones.
   void FailPending(ProposalError error) KIWI_EXCLUDES(mu_);
@@ -100,7 +103,7 @@ class Proposer final : public ForwardedProposals {
   void AbandonAppended() KIWI_EXCLUDES(mu_);
 
  private:
-  // Holds the proposals of one entry or message while only the log's owner knows them.
+  // Proposals taken from the queue for one entry or message, and not yet tracked.
   struct Draft {
     std::vector<Proposal*> proposals;
     size_t bytes = 0;
@@ -122,7 +125,7 @@ class Proposer final : public ForwardedProposals {
 
   const NodeOptions& options_;
   const Parts parts_;
-  const uint64_t incarnation_;  // It identifies this process, not the log.
+  const uint64_t incarnation_;  // of this process, not of the log
   Peers* peers_ = nullptr;
   ProposalQueue queue_;
   std::atomic<std::optional<ProposalError>> refusal_{std::nullopt};
@@ -131,7 +134,7 @@ class Proposer final : public ForwardedProposals {
   std::atomic<bool> throttled_{false};  // Less urgent proposals wait for the applier.
   std::atomic<bool> resend_due_{false};
   std::atomic<uint64_t> entries_proposed_{0};
-  Term applied_term_ = 0;  // Only the thread that applies entries uses this.
+  Term applied_term_ = 0;  // Applier only.
 
   mutable Mutex mu_;
   ProposalTracker tracker_ KIWI_GUARDED_BY(mu_);

@@ -97,7 +97,7 @@ PendingActions RaftDriver::ProcessReady() {
   NoteLogState();
   while (core_->HasReady()) TakeReady();
   if (parts_.reads->WantsToAsk()) {
-    if (peers_ != nullptr) CatchUpTicks();  // The lease must be judged by the present time.
+    if (peers_ != nullptr) CatchUpTicks();  // Judge the lease by the current time.
     parts_.reads->Ask(*core_);
     while (core_->HasReady()) TakeReady();
   }
@@ -124,7 +124,8 @@ void RaftDriver::TakeReady() {
   Ready ready = core_->TakeReady();
   KIWI_CHECK(peers_ != nullptr || (ready.messages.empty() && ready.messages_after_persist.empty()),
              "a node without peers has nobody to send to");
-  // A reader that hears of these messages must find neither an older commit index here, nor a lease that a handover has ended.
+  // Publish before sending, so that no read caused by these messages sees an older commit index
+  // here, or a lease that a handover has ended.
   PublishLease();
   NoteLeader();
   Send(std::move(ready.messages));
@@ -170,7 +171,8 @@ void RaftDriver::Send(std::vector<Message> messages) {
 
 // Tells the proposer of each new leader or term, because one node can lead consecutive terms.
 void RaftDriver::NoteLeader() {
-  // A node that keeps diverged data would never apply the writes that it forwards, so it serves as if it had no leader.
+  // A diverged node would never apply the writes that it forwards, so it acts as if it had no
+  // leader.
   const NodeId now = core_->diverged() ? kNoNode : core_->leader();
   const bool new_leader = now != leader();
   if (!new_leader && core_->term() == term_) return;
@@ -204,7 +206,8 @@ void RaftDriver::NoteLogState() {
            core_->commit_index(), core_->leader());
 }
 
-// A new leader builds no entry until it has applied those of earlier terms, because its time stamps follow from them.
+// A new leader builds no entry until it has applied those of earlier terms, because its timestamps
+// continue from theirs.
 void RaftDriver::BeginLeading() {
   const Term term = core_->term();
   if (core_->role() != Role::kLeader || leading_term_ == term || parts_.applied->term() != term)
@@ -448,10 +451,10 @@ bool RaftDriver::ApplyConfChange(const Entry& entry) {
     return now != nullptr && now->incarnation != old.incarnation;
   });
   SetMembership(*next);
-  // From now on the core would take the old disk's acknowledgements for those of the new one.
+  // Disconnect the old disk now, or the core would count its acknowledgements for the new one.
   if (replaces_disk && peers_ != nullptr) peers_->MembersChanged(membership_);
-  log_work_.AddMembership(*next);  // The peers hear of other changes once they are durable.
-  PublishLease();                  // This must happen before a new member can acknowledge a write.
+  log_work_.AddMembership(*next);  // Other changes reach the peers' table once durable.
+  PublishLease();  // Before a new member can acknowledge a write.
   KIWI_LOG(kInfo, "membership changed index={} voters={} learners={}", entry.index,
            membership_.voters.size(), membership_.learners.size());
   return removed;

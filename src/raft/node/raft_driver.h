@@ -29,12 +29,12 @@
 
 namespace kiwi::raft {
 
-// Holds the next thing to apply: a committed entry, or a snapshot.
+// The next thing to apply: a committed entry, or a snapshot.
 struct Committed {
   Entry entry;
-  // This is set if this node built the entry.
+  // Set if this node built the entry.
   std::optional<AppendedEntry> own;
-  // If this is set, `snapshot` must be installed, and there is no entry.
+  // If set, `snapshot` must be installed, and there is no entry.
   std::shared_ptr<SnapshotStage> stage;
   SnapshotMeta snapshot;
 
@@ -42,7 +42,7 @@ struct Committed {
   bool fast() const { return own && !own->slow; }
 };
 
-// Holds the work that a call of the core has caused. Dispatch does it once all locks are released.
+// Work caused by a call of the core. Dispatch performs it after all locks are released.
 struct PendingActions {
   bool wake_log = false;
   bool apply = false;
@@ -51,7 +51,7 @@ struct PendingActions {
   Status read_error;  // The core could not read the log.
 };
 
-// The class is thread-safe.
+// Thread-safe.
 class RaftDriver {
  public:
   // All of these must outlive the driver.
@@ -63,13 +63,13 @@ class RaftDriver {
     Proposer* proposer = nullptr;
     ReadIndexTracker* reads = nullptr;
     LogWriter* writer = nullptr;
-    // This asks another thread to apply committed entries. A net loop may do that if they are `fast`.
+    // Asks another thread to apply committed entries. A net loop may do so if they are `fast`.
     std::function<void(bool fast)> schedule_apply;
   };
   // Limits what the log's owner is willing to do in one call of TakeLogWork.
   struct WorkLimits {
     bool any_work = true;
-    bool writes = true;          // Without this, only messages are taken.
+    bool writes = true;  // If false, only messages are taken.
     bool inline_caller = false;  // Large writes are left to the log thread.
     bool caller_applies = false;
   };
@@ -77,15 +77,16 @@ class RaftDriver {
   RaftDriver(const NodeOptions& options, Parts parts)
       : options_(options), parts_(std::move(parts)) {}
 
-  // Creates the core; call it before all other methods. `peers` is null for a node without a cluster. Returns kConfig if
-  // it is null but the log names other members.
+  // Creates the core; call before any other method. `peers` is null for a node without a cluster.
+  // Returns kConfig if it is null but the log names other members.
   Status Open(Peers* peers) KIWI_EXCLUDES(mu_);
-  // Refuses all reads, and stops listening and ticking. Returns false if the driver is not open, or was stopped before.
+  // Refuses all reads, and ignores further messages and ticks. Returns false if the driver is not
+  // open, or already stopped.
   bool Stop() KIWI_EXCLUDES(mu_);
   bool stopping() const { return stopping_.load(); }
   bool has_peers() const { return peers_ != nullptr; }
 
-  // Runs `change` under the lock, after any missed ticks, and then does what follows from it.
+  // Runs `change` under the lock, after any missed ticks, and then processes the resulting Readys.
   void Update(FunctionRef<void(Core&)> change) KIWI_EXCLUDES(mu_);
   // Runs `look` under the lock. The membership is at least as new as the applied entries.
   void Inspect(FunctionRef<void(const Core&, const Membership&)> look) const KIWI_EXCLUDES(mu_);
@@ -95,46 +96,50 @@ class RaftDriver {
   // Returns the longest time from building to committing a timed entry since the last call.
   int64_t TakeSlowestCommitNs() { return slowest_commit_ns_.Take(); }
 
-  // --- These are the inputs of the core. ---
-  // Passes the ticks that are due. Returns true, once for each index, if a follower needs a new checkpoint.
+  // --- Inputs of the core ---
+  // Passes the ticks that are due. Returns true, once per index, if a follower needs a new
+  // checkpoint.
   bool Tick() KIWI_EXCLUDES(mu_);
   void Step(Message message) KIWI_EXCLUDES(mu_);
-  // Offers the core a received snapshot with the message that announced it. If the core declines, the stage is told so.
+  // Offers the core a received snapshot with the message that announced it. Calls NotTaken on the
+  // stage if the core declines.
   Status OfferSnapshot(Message message, std::unique_ptr<SnapshotStage> stage) KIWI_EXCLUDES(mu_);
   // Calls the waiter once a linearizable read may run on this node, or the wait has timed out.
   void AwaitRead(ReadWaiter* waiter) KIWI_EXCLUDES(mu_);
-  // Leaves the group for good: once this returns, the node neither votes, acknowledges, commits, proposes nor serves
-  // linearizable reads, and knows no leader. It still applies what was committed, and writes checkpoints. It may be
-  // called before Open, but not from a method of Peers.
+  // Leaves the cluster permanently. Afterwards the node knows no leader, and neither votes,
+  // acknowledges, commits, proposes nor serves linearizable reads. It still applies committed
+  // entries and writes checkpoints. May be called before Open, but not from a method of Peers.
   void Retire() KIWI_EXCLUDES(mu_);
   bool retired() const { return retired_.load(); }
   // Fails the waiting reads and proposals, because no other node will answer them.
   void RefuseClients() KIWI_EXCLUDES(mu_);
-  // Proposes a membership change as Core::ProposeConfChange does. It holds once the returned index is applied, unless an
-  // entry of another term has taken that index.
+  // See Core::ProposeConfChange. The change takes effect when the returned index is applied, unless
+  // an entry of another term has replaced it.
   Result<ProposeResult> ProposeConfChange(const ConfChange& change) KIWI_EXCLUDES(mu_);
 
-  // --- Only the log's owner calls these. ---
-  // Batches proposals and returns the next write, which may be empty. Returns nullopt if the limits leave work undone.
+  // --- For the log's owner only ---
+  // Batches proposals and returns the next write, which may be empty. Returns nullopt if the limits
+  // leave work undone.
   std::optional<LogWork> TakeLogWork(const WorkLimits& limits) KIWI_EXCLUDES(mu_);
   bool HasLogWork() const KIWI_EXCLUDES(mu_);
   void OnPersisted(LogWork work) KIWI_EXCLUDES(mu_);
 
-  // --- These track the health of the log. ---
-  // Refuses writes after an error, or accepts them again.
+  // --- Health of the log ---
+  // An error makes the node refuse writes, and an ok status makes it accept them again.
   void SetStorageStatus(const Status& status) KIWI_EXCLUDES(mu_);
   Status storage_status() const KIWI_EXCLUDES(mu_);
   bool storage_failed() const { return storage_failed_.load(std::memory_order_acquire); }
   // Returns true while the log may lack acknowledged entries, until a leader has caught this node up.
   bool log_maybe_truncated() const { return log_maybe_truncated_.load(); }
 
-  // --- Only the thread that applies entries calls these. ---
-  // Swaps the committed entries with the empty `out`.
+  // --- For the applier only ---
+  // Swaps the committed entries into `out`, which must be empty.
   void TakeCommitted(std::deque<Committed>* out) KIWI_EXCLUDES(mu_);
   // Returns true if the change has removed this node.
   bool ApplyConfChange(const Entry& entry) KIWI_EXCLUDES(mu_);
   void OnSnapshotInstalled(const SnapshotMeta& meta) KIWI_EXCLUDES(mu_);
-  // Tells the core that the entries up to `index` are applied or passed over. The caller must Dispatch the result.
+  // Tells the core that the entries up to `index` are applied or skipped. The caller must Dispatch
+  // the result.
   PendingActions OnApplied(LogIndex index) KIWI_EXCLUDES(mu_);
 
  private:
@@ -166,14 +171,14 @@ class RaftDriver {
   Membership membership_ KIWI_GUARDED_BY(mu_);
   LogWorkBuilder log_work_ KIWI_GUARDED_BY(mu_);
   std::deque<Committed> committed_ KIWI_GUARDED_BY(mu_);
-  std::shared_ptr<SnapshotStage> offered_ KIWI_GUARDED_BY(mu_);  // It is set during OfferSnapshot.
+  std::shared_ptr<SnapshotStage> offered_ KIWI_GUARDED_BY(mu_);  // set during OfferSnapshot
   ClusterMeter meter_ KIWI_GUARDED_BY(mu_);
   bool diverged_ KIWI_GUARDED_BY(mu_) = false;  // As last logged.
   Status storage_status_ KIWI_GUARDED_BY(mu_);
-  Term term_ KIWI_GUARDED_BY(mu_) = 0;          // The proposer knows this term.
-  Term leading_term_ KIWI_GUARDED_BY(mu_) = 0;  // This node may build entries in this term.
+  Term term_ KIWI_GUARDED_BY(mu_) = 0;  // as last reported to the proposer
+  Term leading_term_ KIWI_GUARDED_BY(mu_) = 0;  // the term in which it may build entries
   LogIndex snapshot_requested_ KIWI_GUARDED_BY(mu_) = 0;
-  int64_t tick_base_ns_ KIWI_GUARDED_BY(mu_) = 0;  // This is the monotonic time of tick 0.
+  int64_t tick_base_ns_ KIWI_GUARDED_BY(mu_) = 0;  // monotonic time of tick 0
   uint64_t ticks_ KIWI_GUARDED_BY(mu_) = 0;
 };
 

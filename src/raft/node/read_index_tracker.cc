@@ -3,7 +3,7 @@
 namespace kiwi::raft {
 namespace {
 
-// A read that knows its index waits this many times longer for the node to apply it than for a leader.
+// Once a read knows its index, it waits this many leader timeouts for the node to apply it.
 constexpr int64_t kCatchUpFactor = 20;
 
 }  // namespace

@@ -1,4 +1,3 @@
-// Decides when a read on this node is linearizable: by the leader's lease, or by asking a quorum (ReadIndex).
 #pragma once
 
 #include <atomic>
@@ -14,7 +13,7 @@
 
 namespace kiwi::raft {
 
-// Holds the reads whose wait has ended. Call Notify without any lock.
+// Reads whose wait has ended. Call Notify without holding any lock.
 struct FinishedReads {
   std::vector<ReadQueue::Ready> ready;
   std::vector<ReadWaiter*> refused;
@@ -28,8 +27,8 @@ class ReadIndexTracker {
   ReadIndexTracker(const NodeOptions& options, const AppliedState* applied, Clock* clock)
       : options_(options), applied_(applied), clock_(clock), mode_(options.read_mode) {}
 
-  // --- Any thread may call these. ---
-  // Returns true if a linearizable read may run now, without asking anybody.
+  // --- For any thread ---
+  // Returns true if a linearizable read may run now, without asking other nodes.
   bool ReadAllowed() const {
     const int64_t until_ns = read_until_ns_.load(std::memory_order_acquire);
     if (until_ns == kAlways) return true;
@@ -39,17 +38,17 @@ class ReadIndexTracker {
   enum class Freshness : uint8_t { kStale, kFresh, kRefreshDue };
   // Tells whether this node has applied all writes that were acknowledged more than `staleness_ns` ago.
   Freshness CheckFreshness(int64_t staleness_ns);
-  // Returns a commit index that is at least as high as any that this node has told another.
+  // Returns a commit index at least as high as any that this node has sent to another.
   LogIndex commit_index() const { return commit_index_.load(std::memory_order_acquire); }
   void SetMode(ReadMode mode) { mode_.store(mode); }
   ReadMode mode() const { return mode_.load(); }
 
-  // --- The driver calls these under the core's lock. ---
+  // --- For the driver, under the core's lock ---
   void Add(ReadWaiter* waiter) { queue_.Add(waiter, clock_->MonotonicNs()); }
-  // Renews the proof of freshness although no read waits.
+  // Renews the proof of freshness even if no read is waiting.
   void Refresh() { queue_.Refresh(); }
   bool WantsToAsk() const { return queue_.WantsToAsk(); }
-  // Asks the core for the index that the new reads must see. The core must have had all ticks that are due.
+  // Asks the core for the index that new reads must see. All due ticks must have been passed.
   void Ask(Core& core);
   void OnAnswers(const Ready& ready);
   // Publishes the commit index and the lease. `tick_base_ns` is the monotonic time of tick 0.
@@ -60,9 +59,10 @@ class ReadIndexTracker {
   void TakeAll(FinishedReads* finished) { queue_.TakeAll(&finished->refused); }
 
  private:
-  // The only member needs neither a lease nor the commit index, because nobody else acknowledges writes.
+  // A sole member needs neither a lease nor the commit index, because no other node acknowledges
+  // writes.
   static constexpr int64_t kAlways = std::numeric_limits<int64_t>::max();
-  // The only voter needs no lease, but its learners acknowledge writes too.
+  // A sole voter needs no lease, but its learners acknowledge writes too.
   static constexpr int64_t kWhileVotingAlone = kAlways - 1;
 
   const NodeOptions& options_;
@@ -70,12 +70,12 @@ class ReadIndexTracker {
   Clock* const clock_;
   std::atomic<ReadMode> mode_;
   std::atomic<int64_t> read_until_ns_{
-      0};  // This is the monotonic end of the lease, or 0 without one.
+      0};  // monotonic end of the lease, or 0
   std::atomic<LogIndex> commit_index_{0};
   std::atomic<int64_t> fresh_ns_{ReadQueue::kNever};
-  std::atomic<bool> refreshing_{false};  // It limits refreshes to one for each tick.
+  std::atomic<bool> refreshing_{false};  // Limits refreshes to one per tick.
 
-  // The core's lock guards these.
+  // Guarded by the core's lock.
   ReadQueue queue_;
   bool has_lease_ = false;
   LogIndex lease_barrier_ = 0;  // Reads under the current lease need this index applied.

@@ -1,11 +1,12 @@
-// Holds reads until they are linearizable. The leader first confirms the index that they must see (ReadIndex), and
-// then the state machine must apply up to that index. One question to the leader serves all reads that wait when
-// it is asked.
+// Decides when a read on this node is linearizable, and holds reads until then. The leader first
+// confirms the index that they must see, by its lease or by asking a quorum (ReadIndex). Then the
+// state machine must apply up to that index. One question to the leader serves all reads that are
+// waiting when it is asked.
 //
-// The answers also prove how fresh this node's state is (docs/decisions/017). The index in an answer covers
-// everything that was acknowledged before the question was asked. Reads that accept slightly old data rely on this
-// proof. They never rely on a leader's unsolicited messages, because a former leader does not know what it has
-// missed.
+// The answers also prove how fresh this node's state is (docs/decisions/017): the index in an
+// answer covers every write acknowledged before the question was asked. Reads that accept slightly
+// stale data rely on this proof. They never rely on a leader's unsolicited messages, because a
+// deposed leader does not know what it has missed.
 #pragma once
 
 #include <cstdint>
@@ -17,7 +18,7 @@
 
 namespace kiwi::raft {
 
-// Tells how a read was proven to see all earlier writes.
+// How a read was proven to see all earlier writes.
 enum class ReadProof : uint8_t { kLease, kQuorum };
 
 // The node calls either ReadReady or ReadRefused, once, on any thread. The waiter may be destroyed from then on.
@@ -32,8 +33,8 @@ class ReadWaiter {
   virtual bool patient() const { return true; }
 };
 
-// The owner's lock guards this class. Its size is bounded, because each connection has one read at
-// a time, and refreshes ask one question at a time. Times are monotonic, in nanoseconds.
+// Guarded by its owner's lock. Its size is bounded, because each connection has one read at a time,
+// and refreshes ask one question at a time. Times are monotonic nanoseconds.
 class ReadQueue {
  public:
   static constexpr int64_t kNever = std::numeric_limits<int64_t>::min();
@@ -45,8 +46,8 @@ class ReadQueue {
 
   void Add(ReadWaiter* waiter, int64_t now_ns) { new_.push_back({waiter, now_ns}); }
   bool empty() const { return new_.empty() && asked_.empty() && confirmed_.empty(); }
-  // Requests a question soon although no read waits, to prove that the state is fresh. A question
-  // that is already being asked is enough.
+  // Requests a question even if no read is waiting, to prove that the state is fresh. Does nothing
+  // while one is outstanding.
   void Refresh() { refresh_ = asked_.empty(); }
   // Returns true if a read or a refresh needs a question, and not too many questions are unanswered.
   bool WantsToAsk() const {

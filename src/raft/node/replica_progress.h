@@ -1,4 +1,4 @@
-// Tells how many members have a part of the log, for WAIT, WAITAOF and min-replicas-to-write.
+// Counts the members that have a log position, for WAIT, WAITAOF and min-replicas-to-write.
 #pragma once
 
 #include <cstddef>
@@ -14,7 +14,7 @@
 
 namespace kiwi::raft {
 
-// Holds the log positions of the other members at one moment.
+// The log positions of the other members at one moment.
 class Replicas {
  public:
   // Returns how many of them have the log up to `index`. Index 0 counts those that are connected.
@@ -26,20 +26,20 @@ class Replicas {
   std::vector<LogIndex> positions_;
 };
 
-// The class is thread-safe.
+// Thread-safe.
 class ReplicaProgress {
  public:
   // The collaborators must outlive every call.
   ReplicaProgress(const NodeOptions& options, const RaftDriver* driver,
                   const ReadIndexTracker* reads, LogWriter* writer)
       : options_(options), driver_(driver), reads_(reads), writer_(writer) {}
-  // Call this before the node starts.
+  // Call before the node starts.
   void SetPeers(Peers* peers) { peers_ = peers; }
 
-  // Returns the members that have acknowledged entries. Only the leader knows them, so other nodes report the number
-  // that any committed entry has reached.
+  // Returns the members' acknowledged positions. Only the leader knows them, so other nodes report
+  // the minimum number of replicas that every committed entry has.
   Replicas Acknowledged() const;
-  // Returns the members that have reported a sync on their present connection.
+  // Returns the members that have reported a sync on their current connection.
   Replicas Synced() const KIWI_EXCLUDES(mu_);
   // Asks the members that are not known to have synced the log up to `wanted`.
   void AskSynced(LogIndex wanted) KIWI_EXCLUDES(mu_);

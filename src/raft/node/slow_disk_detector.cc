@@ -5,7 +5,7 @@
 namespace kiwi::raft {
 
 SlowDiskDetector::Verdict SlowDiskDetector::Observe(const Sample& sample) {
-  // A pause of the whole process says nothing about its disk, so one sample counts for little.
+  // Cap each sample, because a pause of the whole process says nothing about its disk.
   const int64_t elapsed_ns =
       std::min(sample.now_ns - last_sample_ns_.value_or(sample.now_ns), kToleranceNs / 8);
   last_sample_ns_ = sample.now_ns;

@@ -1,7 +1,3 @@
-// Tells when a leader's disk hangs or is far slower than those of its peers.
-//
-// Peers can commit an entry without the leader's own copy. The detector follows one entry at a time, and compares how
-// long they took with how long the leader's disk is still taking. If all disks are slow, the peers are never far ahead.
 #pragma once
 
 #include <cstdint>
@@ -11,24 +7,30 @@
 
 namespace kiwi::raft {
 
-// The class is a pure state machine, and is not thread-safe. Times are monotonic nanoseconds.
+// Detects that a leader's disk hangs, or is far slower than its peers'.
+//
+// Peers can commit an entry without the leader's own copy. The detector watches one entry at a
+// time, and compares their time with the leader's. If all disks are slow, the peers are never far
+// ahead.
+//
+// A pure state machine; not thread-safe. Times are monotonic nanoseconds.
 class SlowDiskDetector {
  public:
   struct Sample {
     int64_t now_ns = 0;
     LogIndex last_index = 0;
     LogIndex commit_index = 0;
-    LogIndex persisted_index = 0;  // The leader's own disk has the log up to here.
+    LogIndex persisted_index = 0;  // durable on the leader's own disk
   };
   enum class Verdict : uint8_t { kHealthy, kSlow, kHung };
 
   // The disk lags while it has taken this long for an entry, and this many times longer than the peers.
   static constexpr int64_t kLagNsMin = 50'000'000;
   static constexpr int64_t kLagFactor = 4;
-  // The disk is slow once it has lagged this much longer than it has kept up, and hung if one entry caused that.
+  // The disk is slow once its accumulated lag reaches this, and hung if a single entry caused it.
   static constexpr int64_t kToleranceNs = 1'000'000'000;
 
-  // Call this at each tick while the node leads.
+  // Call on each tick while the node leads.
   Verdict Observe(const Sample& sample);
 
  private:

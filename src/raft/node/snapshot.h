@@ -1,6 +1,5 @@
-// Defines a snapshot as a stream of chunks from one node's state machine to another's. The node sends the chunks
-// to a peer that lags behind the log, without looking inside. The server implements these interfaces
-// (docs/formats.md, "Checkpoint, snapshot and backup").
+// A snapshot is a stream of opaque chunks from one node's state machine to another's, for a peer
+// that needs compacted entries (docs/formats.md, "Checkpoint, snapshot and backup").
 #pragma once
 
 #include <cstdint>
@@ -13,8 +12,8 @@
 
 namespace kiwi::raft {
 
-// Reads one consistent view of the last durable checkpoint. A reader delays no checkpoint, but keeps replaced data
-// on disk, so destroy it soon. The class is not thread-safe.
+// Reads a consistent view of the last durable checkpoint. A reader delays no checkpoint, but keeps
+// replaced data on disk, so destroy it soon. Not thread-safe.
 class SnapshotReader {
  public:
   virtual ~SnapshotReader() = default;
@@ -32,9 +31,9 @@ class SnapshotReader {
   virtual Result<std::string> Read(uint64_t position) = 0;
 };
 
-// Writes an incoming state beside the current one. A stage that is destroyed before its installation removes its
-// files. After a successful Finish they stay until the next start, because the log may already name them, unless
-// NotTaken was called. The class is not thread-safe.
+// Writes an incoming state beside the current one. Destroying an unfinished stage removes its
+// files. After a successful Finish they stay until the next start, because the log may already
+// refer to them, unless NotTaken was called. Not thread-safe.
 class SnapshotStage {
  public:
   virtual ~SnapshotStage() = default;

@@ -1,4 +1,5 @@
-// Defines the state machine that applies the log. The server implements the interface with the keyspace.
+// The state machine that applies the log, and its snapshots. The server implements these interfaces
+// with the keyspace.
 #pragma once
 
 #include <cstdint>
@@ -17,8 +18,8 @@
 
 namespace kiwi::raft {
 
-// A running checkpoint calls this after each portion, with the bytes of the state that it has saved before
-// compression. It should pause for the returned nanoseconds, and may ask again meanwhile.
+// Called by a running checkpoint after each chunk, with the uncompressed bytes saved so far.
+// Returns the nanoseconds for which it should pause; it may ask again meanwhile.
 using CheckpointPace = std::function<int64_t(uint64_t saved_bytes)>;
 
 class StateMachine {
@@ -35,15 +36,15 @@ class StateMachine {
   virtual Status Apply(const Entry& entry, std::span<Proposal* const> local,
                        MayBlock may_block) = 0;
 
-  // Checks whether a forwarded record may enter the log at the cluster's `feature_level`, and says in the error
-  // what is wrong. The rules are those for this node's own clients, so that Apply can execute every record. The
-  // leader calls this on the transport's thread, so it must not block.
+  // Checks whether a forwarded record may enter the log at the cluster's `feature_level`. The rules
+  // are the same as for this node's own clients, so that Apply can execute every record. Runs on
+  // the leader's transport thread, and must not block.
   virtual Status CheckForwarded(const RecordReader& /*record*/, uint64_t /*feature_level*/) const {
     return {};
   }
 
-  // Reserves memory for the growth of a forwarded proposal (Proposal::growth), or returns false. The caller must
-  // release it once the proposal has ended. Any thread may call these two, and they must not block.
+  // Reserves memory for a forwarded proposal's growth(), or returns false. The caller releases it
+  // when the proposal ends. Both are thread-safe, and must not block.
   virtual bool ReserveMemory(uint64_t /*bytes*/) { return true; }
   virtual void ReleaseMemory(uint64_t /*bytes*/) {}
 
@@ -52,14 +53,15 @@ class StateMachine {
   // durable on the checkpoint thread, while Apply continues.
   virtual bool BeginCheckpoint(const SnapshotMeta& meta, MayBlock may_block) = 0;
   virtual Status RunCheckpoint(const CheckpointPace& pace) = 0;
-  // Returns the approximate size of a checkpoint of the present state. Any thread may call this.
+  // Returns the approximate size of a checkpoint of the current state. Thread-safe.
   virtual uint64_t StateBytes() const { return 0; }
-  // Returns true while a large value arrives in pieces. Any thread may call this.
+  // Returns true while a large value is arriving in pieces. Thread-safe.
   virtual bool Receiving() const { return false; }
-  // Makes RunCheckpoint return kAborted soon, because the node stops. Any thread may call this.
+  // Makes RunCheckpoint return kAborted soon, for a shutdown. Thread-safe.
   virtual void CancelCheckpoint() {}
 
-  // --- Without the following methods, a poison record stops the node at every start. They are called like Apply. ---
+  // --- Poison records. Optional, and serialised with Apply. Without these methods, a poison record
+  // stops the node at every start. ---
 
   // Stores rule.idle durably, and keeps the rule for a failure in Apply. After an error the node applies nothing, and
   // calls again.
@@ -69,22 +71,25 @@ class StateMachine {
   // Makes Apply skip a record of a later entry.
   virtual void Void(RecordPosition /*position*/) {}
 
-  // --- Without the following methods, a node that lags behind the log cannot catch up. ---
+  // --- Snapshots. Optional, but a node that needs compacted entries cannot catch up without them.
+  // ---
 
-  // Opens the last durable checkpoint for reading in chunks of at most `chunk_bytes`, or returns kUnavailable if
-  // there is none. Any thread may call this. The state machine must outlive the reader.
+  // Opens the last durable checkpoint for reading in chunks of at most `chunk_bytes`, or returns
+  // kUnavailable if there is none. Thread-safe. The state machine must outlive the reader.
   virtual Result<std::unique_ptr<SnapshotReader>> OpenSnapshot(size_t /*chunk_bytes*/) {
     return Status(StatusCode::kUnavailable, "this state machine has no snapshots");
   }
-  // Prepares to receive a snapshot, or returns kBusy while another one is staged. Any thread may call this.
+  // Prepares to receive a snapshot, or returns kBusy while another one is staged. Thread-safe.
   virtual Result<std::unique_ptr<SnapshotStage>> StageSnapshot() {
     return Status(StatusCode::kUnavailable, "this state machine takes no snapshots");
   }
-  // Replaces the state by the finished stage, which cannot be used again. The node calls this in place of Apply,
-  // and continues with the entry after stage.meta().index. The log has already synced the stage's meta() and
-  // state_dir() in one batch, so a node that crashes now starts with the new state. A running checkpoint finishes
-  // its present chunk first, and then returns kAborted. The call frees the old state before it loads the new one.
-  // It takes as long as a restart, and reads wait meanwhile.
+  // Replaces the state with the finished stage, which cannot be used again. Called in place of
+  // Apply; the next entry is the one after stage.meta().index. The log has already synced the
+  // stage's meta() and state_dir() in one batch, so after a crash the node starts with the new
+  // state.
+  //
+  // A running checkpoint finishes its current chunk and returns kAborted. The old state is freed
+  // before the new one is loaded. This takes as long as a restart, and reads wait meanwhile.
   virtual Status InstallSnapshot(SnapshotStage& /*stage*/) {
     return {StatusCode::kUnavailable, "this state machine takes no snapshots"};
   }

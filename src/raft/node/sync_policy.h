@@ -1,5 +1,3 @@
-// Decides which thread syncs the log. The proposing thread saves two hand-offs between threads, but holds up a net
-// loop. The log thread works while the loops go on. Decision 012 has the measurements.
 #pragma once
 
 #include <atomic>
@@ -8,10 +6,13 @@
 
 namespace kiwi::raft {
 
+// Decides which thread syncs the log. The proposing thread saves two handoffs, but stalls a net
+// loop; the log thread lets the loops continue. Decision 012 has the measurements.
+//
 // Only the log's owner calls Note and sync_ns. Any thread may call Inline.
 class SyncPolicy {
  public:
-  // Syncs that take less than `quick_us` are made inline.
+  // Syncs run inline while they take less than `quick_us`.
   explicit SyncPolicy(int64_t quick_us) : quick_ns_(quick_us * 1000) {}
 
   bool Inline() const { return inline_.load(std::memory_order_relaxed); }
@@ -32,7 +33,7 @@ class SyncPolicy {
   static constexpr int64_t kSmoothing = 8;
 
   const int64_t quick_ns_;
-  std::atomic<bool> inline_{false};  // It stays false until the first sync was timed.
+  std::atomic<bool> inline_{false};  // false until the first sync is timed
   int64_t sync_ns_ = kUnknown;
 };
 

@@ -1,5 +1,3 @@
-// Tracks how much of this node's log is on its disk. With raft.fsync everysec or no, entries are committed and
-// applied before they get there, and clients may wait for that (WAITAOF).
 #pragma once
 
 #include <algorithm>
@@ -9,30 +7,32 @@
 
 namespace kiwi::raft {
 
-// One thread at a time writes the log, and one syncs it. They may do so at the same time.
+// Tracks how much of the log is durable. With raft.fsync everysec or no, entries are committed and
+// applied before they are durable, and clients may wait for that (WAITAOF). One writer and one
+// syncer may use it concurrently.
 class SyncedMark {
  public:
-  // Returns the index up to which the log is on the disk.
+  // Returns the index up to which the log is durable.
   LogIndex index() const {
     MutexLock lock(mu_);
     return synced_;
   }
 
-  // Call this before a write that may replace the entries from `first` on.
+  // Call before a write that may replace the entries from `first` on.
   void Replacing(LogIndex first) {
     MutexLock lock(mu_);
     for (LogIndex* mark : {&last_, &covered_, &synced_}) *mark = std::min(*mark, first - 1);
   }
-  // Call this after a write, with its last index, or 0 if it had no entries. A synced write covers all earlier
-  // ones.
+  // Call after a write with its last index, or 0 if it had no entries. A synced write covers all
+  // earlier ones.
   void Written(LogIndex last, bool synced) {
     MutexLock lock(mu_);
     if (last != 0) last_ = last;
     if (synced) synced_ = last_;
   }
 
-  // Call these two around a sync. It covers the entries that were written when it began, and were not replaced
-  // since.
+  // Call these two around a sync. It covers the entries that were written when it began, and were
+  // not replaced since.
   void SyncBegins() {
     MutexLock lock(mu_);
     covered_ = last_;
@@ -44,8 +44,8 @@ class SyncedMark {
 
  private:
   mutable Mutex mu_;
-  LogIndex last_ KIWI_GUARDED_BY(mu_) = 0;     // This is the last written index.
-  LogIndex covered_ KIWI_GUARDED_BY(mu_) = 0;  // The last sync that began covers this index.
+  LogIndex last_ KIWI_GUARDED_BY(mu_) = 0;  // last written index
+  LogIndex covered_ KIWI_GUARDED_BY(mu_) = 0;  // covered by the latest sync to begin
   LogIndex synced_ KIWI_GUARDED_BY(mu_) = 0;
 };
 

@@ -1,5 +1,3 @@
-// What the snapshot transfer needs from its environment: options, the node that it works for, and the
-// transport.
 #pragma once
 
 #include <cstddef>
@@ -14,7 +12,7 @@
 
 namespace kiwi::raft {
 
-// Service kinds of a transfer: requests (beginnings and chunks), and the receiver's answers.
+// Service kinds of a transfer: the sender's requests (Begin and Chunk), and the receiver's acks.
 inline constexpr ServiceKind kSnapshotRequestKind = kServiceBulk | 1;
 inline constexpr ServiceKind kSnapshotReplyKind = kSnapshotRequestKind | kServiceReply;
 
@@ -24,19 +22,19 @@ struct SnapshotTransferOptions {
   NodeId self = kNoNode;
   uint64_t bytes_per_second = 0;  // for all peers together; see SnapshotTransfer::SetRate
   int window_chunks = 16;         // per peer, sent and not confirmed yet
-  // No new chunk is sent while more than this waits for the socket.
+  // No new chunk is sent while more than this is waiting for the socket.
   size_t unsent_max_bytes = 1 << 20;
-  int64_t ack_timeout_ms = 10'000;  // a transfer fails if an answer takes longer than this …
-  // … or than this, while the receiver checks and loads the snapshot
+  int64_t ack_timeout_ms = 10'000;  // The transfer fails if an ack takes longer.
+  // Replaces ack_timeout_ms while the receiver checks and loads the snapshot.
   int64_t finish_timeout_ms = 600'000;
   int64_t resume_ms = 60'000;      // how long both ends keep an interrupted transfer
-  int64_t backoff_min_ms = 100;    // pause before the next attempt for a peer; doubles …
-  int64_t backoff_max_ms = 5'000;  // … up to this, and starts again once a chunk was accepted
-  int damaged_max = 8;             // how many times in a row one chunk may be requested again
+  int64_t backoff_min_ms = 100;  // first pause before retrying a peer
+  int64_t backoff_max_ms = 5'000;  // The pause doubles up to this, and resets on progress.
+  int damaged_max = 8;  // consecutive retries of one chunk
 };
 
-// Interface of the node. Called on the transfer thread without any of its locks. It may call the
-// transfer (except Stop), and may wait briefly for its own locks.
+// The node, as the transfer sees it. Called on the transfer thread without the transfer's locks. It
+// may call the transfer (except Stop), and may wait briefly for its own locks.
 class SnapshotHost {
  public:
   virtual ~SnapshotHost() = default;
@@ -44,18 +42,17 @@ class SnapshotHost {
   // Reports the result of a snapshot that the core emitted: the peer has it, or the attempt has
   // ended.
   virtual void ReportSnapshot(NodeId peer, bool success) = 0;
-  // Current first index of the log. A stream that was kept and ends before it is not resumed.
+  // Returns the first index of the log. A kept stream that ends before it is not resumed.
   virtual LogIndex FirstIndex() = 0;
-  // A snapshot has arrived completely: `stage` is finished, and message.snapshot == stage->meta().
-  // If the host returns ok, it passes `message` to the core before any later message of that
-  // leader. The leader now learns that its peer has the snapshot, and continues with the following
-  // entries. An error means that the snapshot is not wanted (any more): the stage is gone, and the
-  // sender starts a new stream next time.
+  // Reports a complete snapshot: `stage` is finished, and message.snapshot == stage->meta(). A host
+  // that returns ok must pass `message` to the core before any later message of that leader,
+  // because the leader now continues with the following entries. An error means that the snapshot
+  // is not wanted; the sender starts a new stream next time.
   virtual Status SnapshotStaged(Message message, std::unique_ptr<SnapshotStage> stage) = 0;
 };
 
-// Interface of the transport; see Transport::SendService and service_unsent. Called on the mover's
-// thread.
+// The transport, as the transfer sees it (Transport::SendService and service_unsent). Called on the
+// transfer thread.
 class SnapshotWire {
  public:
   virtual ~SnapshotWire() = default;

@@ -65,7 +65,7 @@ void SnapshotReceiver::OnBegin(NodeId from, SnapshotRequest request) {
                        incoming_.stream.id == request.stream.id &&
                        incoming_.message.snapshot == request.message.snapshot;
   if (!resumed) {
-    incoming_ = {};  // the machine holds one stage at a time
+    incoming_ = {};  // The state machine allows one stage at a time.
     auto stage = machine_->StageSnapshot();
     if (!stage.ok()) {
       refusal.reason = stage.status().message();
@@ -94,7 +94,7 @@ void SnapshotReceiver::OnChunk(NodeId from, const SnapshotRequest& request) {
   incoming_.heard_ms = NowMs();
   const uint64_t before = stage.position();
   if (request.position != before) {
-    // Behind a damaged chunk there are others on their way already.
+    // The chunks after a damaged one are already in flight.
     if (!incoming_.asked_again) AskAgain();
     return;
   }
@@ -200,7 +200,7 @@ void SnapshotReceiver::Answer(SnapshotAckState state, std::string_view reason) {
 }
 
 void SnapshotReceiver::AnswerTo(NodeId peer, const SnapshotAck& ack) {
-  // Without a stream back there is nobody to tell: the sender has heard of the break.
+  // A failed send needs no handling: the sender learns of the broken stream itself.
   const Status sent = wire_->Send(peer, kSnapshotReplyKind, EncodeSnapshotAck(ack));
   if (!sent.ok()) {
     KIWI_LOG(kDebug, "cannot answer the sender of a snapshot peer={} error=\"{}\"", peer,

@@ -1,5 +1,3 @@
-// Receives snapshots: one at a time, from the leader of the newest term. Used only by the snapshot
-// transfer thread.
 #pragma once
 
 #include <cstdint>
@@ -28,7 +26,7 @@ class SnapshotReceiver {
   void OnBroken(NodeId peer);
   // The peer exceeded the window, so some of its messages were lost.
   void OnOverflow(NodeId peer);
-  // Drops a transfer that nobody continued. Returns the milliseconds until the next call is needed;
+  // Drops an abandoned transfer. Returns the milliseconds until the next call is needed, or
   // kForever when idle.
   int64_t Poll();
 
@@ -41,17 +39,17 @@ class SnapshotReceiver {
     Message message;
     uint64_t estimated_bytes = 0;
     std::unique_ptr<SnapshotStage> stage;
-    // the sender's attempt is active; otherwise the stage waits for its next one
+    // True while the sender's attempt is active. Otherwise the stage waits for the next attempt.
     bool attached = false;
-    bool asked_again = false;  // only the chunk at the stage's position is useful now
-    int damaged = 0;           // times in a row
+    bool asked_again = false;  // Waiting for the chunk at the stage's position.
+    int damaged = 0;  // consecutive damaged chunks
     int64_t heard_ms = 0;
     int64_t started_unix_ms = 0;
   };
 
   int64_t NowMs() const { return clock_->MonotonicNs() / 1'000'000; }
   void OnBegin(NodeId from, SnapshotRequest request);
-  // Returns ok if the offered snapshot should be received, otherwise the reason against it.
+  // Returns ok if the offered snapshot should be received.
   Status Evaluate(NodeId from, const SnapshotRequest& request) const;
   void OnChunk(NodeId from, const SnapshotRequest& request);
   Status CheckFirst() const;
@@ -66,7 +64,7 @@ class SnapshotReceiver {
   SnapshotHost* const host_;
   SnapshotWire* const wire_;
   Clock* const clock_;
-  Incoming incoming_;  // has a stage, or is empty
+  Incoming incoming_;  // empty unless it has a stage
   Term newest_term_ = 0;
   // The last completed snapshot, in case its sender did not receive the answer.
   NodeId done_from_ = kNoNode;

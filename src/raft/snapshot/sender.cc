@@ -10,7 +10,7 @@
 namespace kiwi::raft {
 namespace {
 
-// How soon to look whether the lane has room again: nobody tells.
+// Polling interval for a full lane; the transport does not signal free space.
 constexpr int64_t kLanePollMs = 2;
 
 int64_t Sooner(int64_t a, int64_t b) {
@@ -30,7 +30,7 @@ int64_t RateLimiter::WaitMs(int64_t now_ns) {
   const auto rate = static_cast<double>(rate_);
   if (filled_ns_ >= 0) tokens_ += rate * static_cast<double>(now_ns - filled_ns_) / 1e9;
   filled_ns_ = now_ns;
-  tokens_ = std::min(tokens_, rate / 10);  // what an idle tenth of a second saves up
+  tokens_ = std::min(tokens_, rate / 10);  // Allow a burst of 100 ms.
   return tokens_ >= 0 ? 0 : static_cast<int64_t>(std::ceil(-tokens_ / rate * 1000));
 }
 
@@ -52,7 +52,7 @@ void SnapshotSender::Begin(Message message) {
 }
 
 Status SnapshotSender::Open(Outgoing* out) {
-  // Entries behind what it was kept for are gone from the log: it would not do any more.
+  // A kept reader is useless once the entries after its snapshot are compacted.
   if (out->reader && out->reader->meta().index + 1 < host_->FirstIndex()) out->reader.reset();
   if (out->reader) return {};
   KIWI_ASSIGN_OR_RETURN(out->reader, machine_->OpenSnapshot(kSnapshotChunkBytes));
@@ -155,7 +155,7 @@ int64_t SnapshotSender::Poll(uint64_t bytes_per_second) {
   });
   int64_t wait = kForever;
   NodeId served = last_served_;
-  // In turn, beginning behind whoever had the last chunk: the rate may suffice for one only.
+  // Round-robin from the peer after the last one served, because the rate may allow only one chunk.
   const auto serve = [&](Peers::iterator from, Peers::iterator to) {
     for (auto it = from; it != to; ++it) {
       int64_t peer_wait = kForever;
@@ -183,7 +183,7 @@ void SnapshotSender::OnAck(NodeId from, std::string_view payload) {
     Failed(from, out, ack.status(), Keep::kReader);
     return;
   }
-  if (ack->stream != out->stream) return;  // late, to an earlier attempt
+  if (ack->stream != out->stream) return;  // a late ack of an earlier attempt
   switch (ack->state) {
     case SnapshotAckState::kAccepted:
       Accepted(from, out, ack->position);
@@ -210,7 +210,7 @@ void SnapshotSender::Accepted(NodeId peer, Outgoing* out, uint64_t position) {
   if (out->phase == Phase::kFinishing) return;
   out->due_ms = NowMs() + options_.ack_timeout_ms;
   if (out->phase == Phase::kBegun) {
-    // The reader checks whether a chunk begins there.
+    // The reader validates this position.
     out->phase = Phase::kStreaming;
     out->next = out->acked = position;
     out->at_end = false;
@@ -234,7 +234,7 @@ void SnapshotSender::Accepted(NodeId peer, Outgoing* out, uint64_t position) {
 
 void SnapshotSender::Again(NodeId peer, Outgoing* out, uint64_t position) {
   if (out->phase != Phase::kStreaming) return;
-  // The receiver bounds this itself; one that does not is no reason to send for ever.
+  // The receiver limits its retries too, but a faulty one must not keep this node sending forever.
   if (position != out->acked || ++out->again > 2 * options_.damaged_max) {
     Failed(peer, out, {StatusCode::kCorruption, "the peer keeps asking for the same chunk"},
            Keep::kReader);
@@ -273,8 +273,7 @@ void SnapshotSender::Failed(NodeId peer, Outgoing* out, const Status& why, Keep 
   KIWI_LOG(kWarn, "cannot send a snapshot, trying again later peer={} bytes={} error=\"{}\"", peer,
            out->acked, why.ToString());
   const int64_t now_ms = NowMs();
-  // Chunks that the peer accepted and then discarded (because its disk is full, for example) are no
-  // progress.
+  // Chunks that the peer accepted and then discarded (for example on a full disk) are not progress.
   if (std::exchange(out->moved, false) && keep == Keep::kReader) out->backoff_ms = 0;
   out->backoff_ms =
       std::clamp(out->backoff_ms * 2, options_.backoff_min_ms, options_.backoff_max_ms);

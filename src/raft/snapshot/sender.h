@@ -1,5 +1,3 @@
-// Sends snapshots: one stream per peer, in turn, within a common rate. Used only by the snapshot
-// transfer thread.
 #pragma once
 
 #include <cstdint>
@@ -19,9 +17,9 @@ namespace kiwi::raft {
 // average rate still holds.
 class RateLimiter {
  public:
-  // 0: unlimited. Saved and owed tokens are kept.
+  // 0 means unlimited. The current balance of tokens is kept.
   void SetRate(uint64_t bytes_per_second) { rate_ = bytes_per_second; }
-  // Milliseconds until something may be sent; 0: now.
+  // Returns the milliseconds until the next chunk may be sent.
   int64_t WaitMs(int64_t now_ns);
   void Spend(size_t bytes);
 
@@ -43,20 +41,20 @@ class SnapshotSender {
   void OnAck(NodeId from, std::string_view payload);
   // The stream to the peer broke, or the peer violates the protocol.
   void OnBroken(NodeId peer, const Status& why);
-  // Sends at most one chunk to each peer and checks timeouts. Returns the milliseconds until the
-  // next call is needed if no answer arrives: 0 at once, kForever when idle.
+  // Sends at most one chunk to each peer, and checks timeouts. Returns the milliseconds until the
+  // next call is needed if no ack arrives, or kForever when idle.
   int64_t Poll(uint64_t bytes_per_second);
 
-  // Lowest index of the snapshots being sent; the largest value if there is none.
+  // Returns the lowest index of the snapshots being sent, or the maximum if there is none.
   LogIndex LowestServedIndex() const;
   void AppendProgress(std::vector<SnapshotProgress>* out) const;
 
  private:
   enum class Phase : uint8_t {
-    kKept,       // no snapshot is wanted; the reader is kept for the next attempt
-    kBackoff,    // wanted, after a failure: starts at due_ms
-    kBegun,      // Begin was sent; the receiver will answer with its position
-    kStreaming,  // chunks
+    kKept,  // idle; the reader is kept for the next attempt
+    kBackoff,  // waiting until due_ms to begin
+    kBegun,  // Begin was sent; waiting for the receiver's position
+    kStreaming,  // sending chunks
     kFinishing,  // the receiver has all chunks
   };
   struct Outgoing {
@@ -67,14 +65,14 @@ class SnapshotSender {
     uint64_t next = 0;            // position of the chunk to send
     uint64_t acked = 0;           // position confirmed by the receiver
     bool at_end = false;          // the chunk before `next` was the last one
-    std::deque<uint64_t> flying;  // ends of chunks that were sent and not confirmed yet
-    // kKept: when to drop the reader. kBackoff: when to begin. Otherwise: when an answer is
-    // overdue; with kStreaming only while chunks are unconfirmed.
+    std::deque<uint64_t> flying;  // end positions of unconfirmed chunks
+    // kKept: when to drop the reader. kBackoff: when to begin. Otherwise: when an ack is overdue
+    // (in kStreaming, only while chunks are unconfirmed).
     int64_t due_ms = 0;
     int64_t backoff_ms = 0;     // after the last failure
     int64_t not_before_ms = 0;  // end of that pause
     bool moved = false;         // a chunk was accepted in this attempt
-    int again = 0;              // how often the receiver asked for the same position in a row
+    int again = 0;  // consecutive requests for the same position
     int64_t started_unix_ms = 0;
   };
   using Peers = std::map<NodeId, Outgoing>;
@@ -91,7 +89,7 @@ class SnapshotSender {
   void AwaitDone(Outgoing* out);
   void Succeeded(NodeId peer);
   enum class Keep : uint8_t { kNothing, kReader };
-  // Keeps the map's entry, with what `keep` says.
+  // Ends the attempt, starts the backoff, and reports the failure to the host.
   void Failed(NodeId peer, Outgoing* out, const Status& why, Keep keep);
 
   const SnapshotTransferOptions options_;

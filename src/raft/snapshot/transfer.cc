@@ -11,15 +11,14 @@
 namespace kiwi::raft {
 namespace {
 
-// While a transfer is under way or kept the thread looks at the clock at least so often: a clock
-// may be a test's.
+// Longest sleep while a transfer is active or kept, because a test's clock may jump.
 constexpr int64_t kWaitMaxMs = 100;
-// Limit for waiting messages of one peer: one window, another one for chunks that were still on
-// their way when a damaged chunk made the peer start again, and some beginnings and answers.
+// Limit for one peer's queued messages: one window, a second one for chunks in flight when a
+// damaged chunk made the peer start again, and a few Begins and acks.
 constexpr size_t kInboxWindows = 2;
 constexpr size_t kInboxSpare = 16;
 constexpr size_t kInboxSpareBytes = 64 << 10;
-// Events between two rounds of sending.
+// Events handled between two rounds of sending.
 constexpr int kEventsPerRound = 32;
 
 }  // namespace
@@ -46,7 +45,7 @@ Status SnapshotTransfer::Start() {
 
 void SnapshotTransfer::Stop() {
   thread_.Stop();
-  // Readers and stages do not outlive the machine.
+  // Readers and stages must not outlive the state machine.
   sender_.reset();
   receiver_.reset();
 }

@@ -1,19 +1,19 @@
-// Sends the last checkpoint to peers that lag behind the log, and receives snapshots. Transfers run
-// in chunks on a separate thread, are limited in rate and can be resumed (docs/formats.md,
+// Sends the last checkpoint to peers that need compacted entries, and receives snapshots. Transfers
+// run in chunks on their own thread, are rate-limited, and can be resumed (docs/formats.md,
 // "Snapshot transfer").
 //
-//   sender: Begin{message, id, size} ──►  receiver: stages
-//           ◄── Ack{position}             where it stands: 0, or what it kept of this stream
-//           Chunk{position, bytes} … ──►  a window of them
-//           ◄── Ack{position} …           each is written, or asked for again if damaged
-//           ◄── Ack{done}                 checked, durable, loaded, and taken by the host
+//   sender                         receiver
+//   Begin{message, id, size}  ──►  opens a stage
+//                             ◄──  Ack{position}: 0, or the part that it kept of this stream
+//   Chunk{position, bytes} …  ──►  writes each chunk of the window
+//                             ◄──  Ack{position} …, or asks again for a damaged chunk
+//                             ◄──  Ack{done}: checked, durable, and accepted by the host
 //
-// SnapshotTransfer sends the machine's last durable checkpoint (SnapshotReader::meta()), not the snapshot
-// that the core's message names; it replaces the metadata in the message. This is enough for the
-// peer: the host compacts its log only up to durable checkpoints, so the checkpoint reaches at
-// least the log's first index - 1, where the entries continue. During a transfer the host keeps
-// entries above LowestServedIndex(), as far as the limit for the log allows. Otherwise the peer
-// needs a second snapshot.
+// The sender sends the last durable checkpoint (SnapshotReader::meta()), which may differ from the
+// snapshot in the core's message, and replaces the message's metadata. That is sufficient, because
+// the log is compacted only up to durable checkpoints. During a transfer the host keeps the entries
+// above LowestServedIndex(), as far as the log's size limit allows. Otherwise the peer needs a
+// second snapshot.
 //
 // An interrupted transfer is reported to the core as failed. Both ends keep their state for
 // resume_ms, and the next Send for the same peer continues from the receiver's position.
@@ -44,38 +44,36 @@ class SnapshotTransfer {
   // All pointers must outlive this object.
   SnapshotTransfer(const SnapshotTransferOptions& options, StateMachine* machine,
                    SnapshotHost* host, SnapshotWire* wire, Clock* clock);
-  ~SnapshotTransfer();  // Stop()
+  ~SnapshotTransfer();  // Calls Stop.
   SnapshotTransfer(const SnapshotTransfer&) = delete;
   SnapshotTransfer& operator=(const SnapshotTransfer&) = delete;
 
   Status Start();
-  // No callback to the host is made after it returns. It waits for the thread's current work:
-  // reading or writing a chunk, or finishing a received snapshot. Idempotent.
+  // Waits for the thread to finish its current chunk or received snapshot. The host gets no
+  // callbacks afterwards. Idempotent.
   void Stop();
 
-  // --- any thread; none blocks ---
-  // Handles a kSnapshot message that the core emitted. host.ReportSnapshot(message.to, …) follows
-  // once. Exception: if the peer is already being served, the message is ignored, or replaces the
-  // current one if its term is newer.
+  // --- For any thread; none of these blocks ---
+  // Handles a kSnapshot message from the core. One call of SnapshotHost::ReportSnapshot follows. If
+  // the peer is already being served, the message is ignored instead, or replaces the current one
+  // if its term is newer.
   void Send(Message message);
-  // This node no longer leads, or the peers changed: stops sending without a report, and keeps
-  // nothing.
+  // Stops all sending without reports, and drops the kept readers. Call when this node no longer
+  // leads, or the peers have changed.
   void CancelSending();
-  // Called by the transport's handler, for messages of the two kSnapshot…Kinds and for broken
-  // streams.
+  // Called by the transport's handler for snapshot messages, and for broken streams.
   void OnService(NodeId from, ServiceKind kind, std::string&& payload);
   void OnServiceDown(NodeId peer, ServiceEnd end);
-  // 0: unlimited. Lower rates than kMinBytesPerSecond count as kMinBytesPerSecond, because
-  // receivers time out.
+  // 0 means unlimited. Other rates are raised to kMinBytesPerSecond, or receivers would time out.
   void SetRate(uint64_t bytes_per_second);
   static constexpr uint64_t kMinBytesPerSecond = 64 << 10;
 
-  // Peers that are being sent a snapshot need the log's entries above this index. The largest value
-  // if there are none.
+  // Returns the index above which receiving peers will need the log's entries, or the maximum if
+  // there are none.
   LogIndex LowestServedIndex() const { return lowest_served_.load(std::memory_order_acquire); }
   std::vector<SnapshotProgress> progress() const KIWI_EXCLUDES(mu_);
-  // Bytes of messages waiting for the transfer thread, less than two windows per peer. A peer that
-  // sends more is refused, and its excess messages are dropped.
+  // Returns the bytes of messages waiting for the transfer thread. A peer that exceeds two windows
+  // is refused, and its excess messages are dropped.
   size_t queued_bytes() const KIWI_EXCLUDES(mu_);
 
  private:

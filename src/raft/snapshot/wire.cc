@@ -12,7 +12,7 @@ Status Cut(const char* what) {
   return {StatusCode::kCorruption, std::string(what) + " of a snapshot transfer does not decode"};
 }
 
-// The Raft message or the chunk follows it.
+// Followed by the Raft message or the chunk.
 struct RequestHead {
   SnapshotRequestType type{};
   SnapshotStream stream;

@@ -1,6 +1,6 @@
 // Messages between the two ends of a snapshot transfer (docs/formats.md, "Snapshot transfer").
-// Decoders check every length. An unknown version is kSerialization and named in the message; all
-// other errors are kCorruption.
+// Decoders validate every length. They return kSerialization for an unknown version, and
+// kCorruption for any other defect.
 #pragma once
 
 #include <cstdint>
@@ -39,7 +39,7 @@ enum class SnapshotAckState : uint8_t {
   kAgain = 2,      // the data for `position` was damaged or out of order: send again from there
   kFinishing = 3,  // the receiver has everything, and is checking it
   kDone = 4,
-  kRefused = 5,  // not now; a later attempt may continue the stream
+  kRefused = 5,  // a later attempt may resume the stream
   kFailed = 6,   // this stream can never succeed
 };
 

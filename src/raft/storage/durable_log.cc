@@ -130,7 +130,7 @@ Result<std::vector<Entry>> DurableLog::StoredEntries(LogIndex lo, LogIndex hi,
   uint64_t incarnation = 0;
   std::vector<Entry> newest;
   {
-    MutexLock lock(mu_);  // again: what the first look found may be compacted since
+    MutexLock lock(mu_);  // Check again: the entries may have been compacted since.
     KIWI_RETURN_IF_ERROR(state_.CheckRead(lo, hi, max_bytes, &end));
     from_cache = std::min(std::max(state_.cached_first(), lo), end);
     incarnation = state_.incarnation();

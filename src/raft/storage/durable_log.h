@@ -1,11 +1,11 @@
-// The durable Raft log, whatever engine stores it. The newest entries stay in memory, so that the
-// applier and healthy followers never read the disk. This class checks mutations and serves reads;
-// an engine adds the functions that access the disk (open_log.h opens one). Entries are encrypted here,
-// above all engines, and are plain in memory (entry_cipher.h).
+// The durable Raft log, independent of its engine. This class validates mutations and serves reads;
+// an engine adds the disk access (open_log.h opens one). The newest entries stay in memory, so that
+// the applier and healthy followers never read the disk. Entries are encrypted here, above all
+// engines, and are plain in memory (entry_cipher.h).
 //
-// Threads: as for Storage. Sync() may run beside one mutation, and covers every write that returned before
-// the call. Reads of recent entries and all other const functions take one short mutex. Reads of older
-// entries use the disk, and truncation and compaction wait for them.
+// Threads: as for Storage. Sync() may run concurrently with one mutation, and covers every write
+// that returned before the call. Reads of recent entries, and all other const methods, take one
+// short mutex. Reads of older entries use the disk, and truncation and compaction wait for them.
 #pragma once
 
 #include <cstdint>
@@ -37,7 +37,7 @@ class DurableLog : public Storage {
 
   // An empty batch writes nothing, but syncs if batch.sync is set.
   Status Write(const LogBatch& batch) final;
-  // Durable at return.
+  // Durable on return.
   Status CreateSnapshot(const SnapshotMeta& meta) final;
   // Not always synced: after a crash the entries may exist again.
   Status Compact(LogIndex index) final;
@@ -47,25 +47,25 @@ class DurableLog : public Storage {
                                                        uint64_t max_bytes) const final;
 
   // Releases the disk space and memory of compacted entries. Blocks on the disk, so call it from a
-  // background thread after a large compaction. It may run beside all other functions.
+  // background thread. May run concurrently with all other methods.
   virtual Status ReleaseSpace() = 0;
   // Releases the space of all compacted entries, even if an engine must rewrite its files for that.
   virtual Status ReleaseAllSpace() = 0;
 
-  // Call after an error whose cause is gone: checks that the disk is writable, and reads the log
-  // again, like opening it. Earlier writes are present; the failed mutation took effect completely or
-  // not at all, so the owner must read the state again. kCorruption: the disk lost acknowledged
-  // entries. Counts as a mutation, so no other may run beside it.
+  // Call after an error whose cause is gone. Checks that the disk is writable, and rereads the log
+  // as Open does. Earlier writes are present. The failed mutation took effect completely or not at
+  // all, so the owner must read the state again. Returns kCorruption if the disk has lost
+  // acknowledged entries. Counts as a mutation.
   Status Resume();
 
-  // Reads the log from the disk again, and returns kCorruption if it is damaged. It may run beside
-  // all other functions. It reports the bytes that it has read to `pace`, which may wait, and ends
-  // with the first error of `pace`.
+  // Rereads the log from the disk, and returns kCorruption if it is damaged. May run concurrently
+  // with all other methods. Reports the bytes read to `pace`, which may wait, or end the call by
+  // returning an error.
   using Pace = FunctionRef<Status(uint64_t bytes)>;
   virtual Status Verify(Pace pace) const;
-  // Gets rid of damaged files and old keys: drops the entries that this durable checkpoint covers, and
-  // stores the rest anew under the current key. The result is durable at return. The call counts as a
-  // mutation. Returns kCorruption if a later entry is damaged, too. Entries behind `drop_max` stay.
+  // Replaces damaged files and old keys: drops the entries that this durable checkpoint covers, up
+  // to `drop_max`, and rewrites the rest under the current key. Durable on return, and counts as a
+  // mutation. Returns kCorruption if a remaining entry is damaged too.
   Status Renew(const SnapshotMeta& checkpoint, LogIndex drop_max = kNoLimit);
 
   virtual storage::Stats GetStats() const = 0;
@@ -83,20 +83,21 @@ class DurableLog : public Storage {
   }
 
  private:
-  // What an engine adds. Functions that are not const belong to mutations: one at a time, and none
-  // beside ReadStored if they remove entries.
+  // --- The engine's part ---
+  // Non-const methods are mutations: they run one at a time, and not concurrently with ReadStored
+  // if they remove entries.
 
-  // Reads everything into *state, which is empty, and checks it.
+  // Reads and checks the whole log into *state, which is empty.
   virtual Status Recover(LogState* state) = 0;
   // Makes the disk writable again after an error. Recover() follows.
   virtual Status ResumeDisk() = 0;
-  // Writes a batch that was checked. `first` and `last` are the log's entries before it.
+  // Writes a validated batch. `first` and `last` are the log's bounds before it.
   virtual Status Store(const LogBatch& batch, const LogState::Plan& plan, LogIndex first,
                        LogIndex last) = 0;
   virtual Status StoreSnapshot(const SnapshotMeta& meta) = 0;
   // Removes the entries from `first` up to the base.
   virtual Status StoreBase(const LogBase& base, LogIndex first) = 0;
-  // Makes the disk hold `state`, whose entries are given. The log has started at `first` so far.
+  // Replaces the stored log with `state` and its `entries`. `first` is the old first index.
   virtual Status StoreAnew(const LogState& state, const std::vector<Entry>& entries,
                            LogIndex first) = 0;
   // Appends the entries in [lo, end), all of which exist.
@@ -106,7 +107,7 @@ class DurableLog : public Storage {
   Status RecoverUnsealed(LogState* state);
   Status StoreSealed(const LogBatch& batch, const LogState::Plan& plan, LogIndex first,
                      LogIndex last) KIWI_EXCLUDES(mu_);
-  // Returns nothing if the entries are not all in memory.
+  // Returns nullopt unless all of the entries are in memory.
   std::optional<Result<std::vector<Entry>>> CachedEntries(LogIndex lo, LogIndex hi,
                                                           uint64_t max_bytes) const
       KIWI_EXCLUDES(mu_);

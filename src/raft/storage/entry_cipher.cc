@@ -16,7 +16,7 @@ constexpr uint64_t kBytesPerDataKey = uint64_t{1} << 36;
 // A sealed payload begins with the entry's type, the wrapped key and the record's number.
 constexpr size_t kSealedHeadBytes = 1 + storage::kWrappedKeyBytes + sizeof(uint64_t);
 
-// Holds the associated data of an entry.
+// The associated data that an entry's tag covers.
 class EntryPosition {
  public:
   EntryPosition(uint64_t incarnation, const Entry& entry, EntryType type)

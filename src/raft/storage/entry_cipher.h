@@ -14,7 +14,7 @@
 
 namespace kiwi::raft {
 
-// The class is not thread-safe.
+// Not thread-safe.
 class EntrySealer {
  public:
   // `keys` must outlive the sealer.
@@ -27,11 +27,11 @@ class EntrySealer {
   Status RenewDataKey();
 
   const storage::Keyring& keys_;
-  std::unique_ptr<storage::Sealer> sealer_;  // It is null while the current key is "none".
-  uint64_t sealed_bytes_ = 0;                // The data key has encrypted this much.
+  std::unique_ptr<storage::Sealer> sealer_;  // null while the current key is "none"
+  uint64_t sealed_bytes_ = 0;  // under the current data key
 };
 
-// The class is not thread-safe. It keeps the last data key, so use one object for a run of entries.
+// Not thread-safe. Caches the last data key, so use one object for a run of entries.
 class EntryUnsealer {
  public:
   // `keys` must outlive the unsealer.
@@ -45,7 +45,7 @@ class EntryUnsealer {
   Status UnsealPayload(uint64_t incarnation, Entry* entry);
 
   const storage::Keyring& keys_;
-  std::string wrapped_key_;  // unsealer_ uses this key.
+  std::string wrapped_key_;  // the key of unsealer_
   std::unique_ptr<storage::Unsealer> unsealer_;
 };
 

@@ -34,8 +34,8 @@ Status FrameReader::SectorDamage() const {
 }
 
 Result<bool> FrameReader::Next() {
-  // A sector that is rewritten while the system writes it to the disk may be torn within itself, if
-  // the power fails then. That only happens behind writes without a sync.
+  // A sector may be torn internally if the power fails while it is being rewritten during
+  // writeback. That can happen only after an unsynced write.
   const bool may_be_torn = head_.Has(FrameHead::kUnsynced);
   const auto none = [&](Found found) {
     if (found == Found::kDamage && !may_be_torn) return Result<bool>(SectorDamage());
@@ -55,7 +55,7 @@ Result<bool> FrameReader::Next() {
 
 template <typename Fits>
 Result<uint64_t> FrameReader::FindHead(const Fits& fits) {
-  // The parts of a head that lie in two sectors are joined, so sectors are searched in runs.
+  // A head may span two sectors, so search runs of consecutive valid sectors.
   std::string run;
   uint64_t run_begin = end_;
   const auto search = [&]() -> uint64_t {

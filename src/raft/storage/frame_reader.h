@@ -1,4 +1,3 @@
-// Reads the frames of a segment in order, and decides what lies behind the last complete one.
 #pragma once
 
 #include <cstdint>
@@ -10,33 +9,35 @@
 
 namespace kiwi::raft {
 
-// Used by one thread.
+// Reads the frames of a segment in order, and tells a torn write after the last complete frame from
+// damage. Not thread-safe.
 class FrameReader {
  public:
-  // `position` must be the begin of a frame. Reads the file in pieces of about `window_bytes`.
+  // `position` must be the start of a frame. Reads the file in pieces of about `window_bytes`.
   FrameReader(SegmentRef segment, uint64_t position, size_t window_bytes);
 
-  // False: there is no further complete frame. A write may have been torn there. kCorruption names
-  // the file and the offset of a damaged sector.
+  // Returns false if no complete frame follows, possibly because of a torn write. Returns
+  // kCorruption with file and offset for a damaged sector.
   Result<bool> Next();
   const FrameHead& head() const { return head_; }
   const std::string& items() const { return items_; }
-  uint64_t begin() const { return begin_; }  // of the frame
+  uint64_t begin() const { return begin_; }  // of the current frame
   uint64_t end() const { return end_; }
 
-  // After Next() returned false: kCorruption if a later frame proves that something at or behind
-  // end() was durable before. Then it is damaged, not torn.
+  // Call after Next() returned false. Returns kCorruption if a later frame proves that data at or
+  // after end() had been durable, so that the gap is damage and not a torn write.
   Status CheckNothingFollows();
 
-  // Whether any frame of the segment, complete or not, proves that all older segments were durable.
+  // Returns true if any frame of the segment, complete or not, proves that all older segments were
+  // durable.
   static Result<bool> AnyProvesOlderDurable(const SegmentRef& segment);
 
-  // Returns kCorruption that names the file and the offset of a position.
+  // Returns a kCorruption status that names the file and the offset of `position`.
   Status Damage(uint64_t position, const std::string& what) const;
 
  private:
   Status SectorDamage() const;
-  // Looks for a head that fits, from end() on, whatever lies between. Returns its position; 0: there is none.
+  // Scans from end() on, across any gaps, for a frame head that `fits`. Returns its position, or 0.
   template <typename Fits>
   Result<uint64_t> FindHead(const Fits& fits);
 

@@ -16,7 +16,7 @@ namespace {
 
 constexpr size_t kChecksumOffset = 10;  // in an entry's header
 
-// The engines have checksums of their own, so another version is no damage.
+// The engines have their own checksums, so an unknown version is not damage.
 Status WrongVersion(std::string_view what, uint8_t version) {
   return {StatusCode::kSerialization,
           fmt::format("raft log: {} has format version {}, this release reads {}", what, version,

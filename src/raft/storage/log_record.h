@@ -31,7 +31,7 @@ namespace kiwi::raft {
 
 inline constexpr uint8_t kLogFormatVersion = 1;
 
-// An encrypted entry has this type while it is stored (entry_cipher.h). DurableLog never returns it.
+// The stored type of an encrypted entry (entry_cipher.h). DurableLog never returns it.
 inline constexpr EntryType kSealedEntry{'S'};
 
 // Returns kCorruption with "raft log: " before the message.
@@ -77,7 +77,7 @@ class EntryHeader {
 
 Result<Entry> DecodeEntry(std::string_view key, std::string_view value);
 
-// These two add and check the version and the checksum of the record with this key.
+// Add and check the version and checksum of the record with this key.
 std::string WrapRecord(std::string_view key, std::string_view payload);
 Result<std::string_view> UnwrapRecord(std::string_view key, std::string_view value);
 Status MalformedRecord(std::string_view key);
@@ -96,7 +96,7 @@ Status DecodeRecord(std::string_view key, std::string_view value, Record* record
   return {};
 }
 
-// Calls put(key, record) for each record that the batch changes. Its entries are no records.
+// Calls put(key, record) for each record that the batch changes. Entries are not records.
 void ForEachRecord(const LogBatch& batch, auto put) {
   if (batch.snapshot != nullptr) {
     put(kBaseKey, LogBase{batch.snapshot->index, batch.snapshot->term});

@@ -1,7 +1,6 @@
-// In-memory state of the log, shared by MemoryStorage and DurableLog: its first and last index, the
-// term and size of every entry, hard state, membership, snapshot, and the newest entries themselves
-// up to a limit in bytes. It checks mutations and applies them in memory; its owner makes them
-// durable.
+// In-memory state of the log: its first and last index, the term and size of every entry, the hard
+// state, membership and snapshot, and a cache of the newest entries. It validates mutations and
+// applies them in memory; its owner makes them durable.
 //
 // Not thread-safe: the owner's lock guards it.
 #pragma once
@@ -49,7 +48,7 @@ class LogState {
   Status CheckRead(LogIndex lo, LogIndex hi, uint64_t max_bytes, LogIndex* end) const;
   Result<Term> TermAt(LogIndex index) const;
 
-  // First entry in memory. If the log has entries, cached_first() <= last_index().
+  // Returns the first index in memory. If the log has entries, cached_first() <= last_index().
   LogIndex cached_first() const { return last_index_ + 1 - cache_.size(); }
   const Entry& cached(LogIndex index) const { return cache_[index - cached_first()]; }
   // Payload bytes of the entries in [lo, end) that are not in memory. All of them must be in the
@@ -64,7 +63,7 @@ class LogState {
   const HardState& hard_state() const { return hard_state_; }
   const Membership& membership() const { return membership_; }
   const SnapshotMeta& snapshot() const { return snapshot_; }
-  // The entries that change the membership, ascending.
+  // Returns the indexes of membership changes, ascending.
   const std::deque<LogIndex>& conf_changes() const { return conf_changes_; }
   const std::string& state_dir() const { return state_dir_; }
   uint64_t incarnation() const { return incarnation_; }
@@ -75,11 +74,12 @@ class LogState {
   void SetUnsealer(EntryUnsealer* unsealer) { unsealer_ = unsealer; }
   void Restore(LogIndex base_index, Term base_term);
   void SetBaseTerm(Term base_term) { base_term_ = base_term; }
-  // Takes a record by its key (log_record.h), except for the base. kCorruption if it does not decode.
+  // Sets a record other than the base by its key (log_record.h). Returns kCorruption if it does not
+  // decode.
   Status SetRecord(std::string_view key, std::string_view value);
   // Returns kCorruption if the entry does not follow the last one, or the unsealer's error.
   Status AppendStored(Entry entry);
-  void DropEntries(LogIndex from);  // and all after it
+  void DropEntries(LogIndex from);  // Drops `from` and all later entries.
   // Checks that the records agree with each other and with the entries.
   Status CheckRecovered() const;
 
@@ -100,7 +100,7 @@ class LogState {
   LogIndex base_index_ = 0;
   Term base_term_ = 0;
   LogIndex last_index_ = 0;
-  std::deque<TermRun> term_runs_;  // ascending by both; a run ends where the next one begins
+  std::deque<TermRun> term_runs_;  // ascending; a run ends where the next one begins
   std::deque<uint32_t> sizes_;     // payload bytes of first_index..last_index
   uint64_t size_bytes_ = 0;        // their sum
   std::deque<LogIndex> conf_changes_;

@@ -10,7 +10,7 @@
 namespace kiwi::raft {
 namespace {
 
-// A batch that grew beyond this is given back after use.
+// A batch that has grown beyond this is freed after use.
 constexpr size_t kBatchBytesKept = size_t{4} << 20;
 
 }  // namespace
@@ -63,7 +63,7 @@ Status LogStorage::RecoverRecords(LogState* state) const {
 
 Status LogStorage::RecoverEntries(LogState* state) const {
   storage::ReadOptions range;
-  // Not from the first possible key: what is compacted is never walked over.
+  // Start at the first index, so that the scan skips the tombstones of compacted entries.
   range.lower = EntryKey(state->first_index()).view();
   range.upper = kEntriesEnd;
   const auto it = backend_->NewIterator(range);
@@ -129,7 +129,7 @@ Status LogStorage::StoreBase(const LogBase& base, LogIndex first) {
   return WriteBatch(false);
 }
 
-// The backend is left to remove its old files.
+// The backend removes its old files by itself.
 Status LogStorage::StoreAnew(const LogState& state, const std::vector<Entry>& entries,
                              LogIndex first) {
   if (first < state.first_index())

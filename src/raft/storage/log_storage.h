@@ -27,7 +27,7 @@ class LogStorage final : public DurableLog {
   // must hold nothing else, and must outlive the log.
   static Result<std::unique_ptr<LogStorage>> Open(storage::Backend* backend,
                                                   const LogStorageOptions& options = {});
-  // The same; the log owns the backend.
+  // Like the above, but the log takes ownership of the backend.
   static Result<std::unique_ptr<LogStorage>> Open(std::unique_ptr<storage::Backend> backend,
                                                   const LogStorageOptions& options = {});
 
@@ -60,9 +60,9 @@ class LogStorage final : public DurableLog {
   void PutRecord(std::string_view key, const Record& record);
 
   storage::Backend* const backend_;
-  std::unique_ptr<storage::Backend> owned_;  // null: the caller owns it
+  std::unique_ptr<storage::Backend> owned_;  // null if the caller owns backend_
 
-  // Used only by the mutating thread. They are members to avoid allocations.
+  // Reused to avoid allocations. Only the mutating thread uses it.
   std::unique_ptr<storage::WriteBatch> batch_;
 };
 

@@ -16,7 +16,7 @@
 namespace kiwi::raft {
 namespace {
 
-// Returns the engine whose files these are; empty: of none.
+// Returns the engine to which these files belong, or an empty string.
 std::string_view EngineOf(const std::vector<std::string>& names) {
   const auto any = [&names](auto matches) {
     return std::any_of(names.begin(), names.end(), matches);
@@ -24,7 +24,7 @@ std::string_view EngineOf(const std::vector<std::string>& names) {
   if (any([](const std::string& name) { return name.ends_with(kSegmentSuffix); })) {
     return kSegmentsEngine;
   }
-  // LevelDB has the same files, apart from this one.
+  // RocksDB and LevelDB both have CURRENT, but only RocksDB has IDENTITY.
   if (any([](const std::string& name) { return name == "IDENTITY"; })) return "rocksdb";
   if (any([](const std::string& name) { return name == "CURRENT"; })) return "leveldb";
   return {};

@@ -15,7 +15,8 @@ struct OpenLogOptions {
   storage::BackendOptions backend;
   uint64_t cache_bytes = uint64_t{16} << 20;    // payload bytes of the newest entries in memory
   uint64_t segment_bytes = uint64_t{16} << 20;  // size of a file of the engine `segments`
-  // The folder has held a log. The engine `segments` then returns kCorruption instead of creating one.
+  // Set if the folder has held a log before. The engine `segments` then returns kCorruption instead
+  // of creating a new one.
   bool must_exist = false;
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
 };

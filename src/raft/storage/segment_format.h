@@ -1,6 +1,9 @@
-// Format of the log's segments (docs/formats.md). A segment is a file with one stream of bytes
-// (storage/fs/sectors.h): a header, which fills the first block with copies, then frames. A frame is one
-// atomic mutation of the log: a head, then items, which are the keys and values of log_record.h.
+// Format of the log's segments (docs/formats.md), and the code that finds and reads entries in
+// them.
+//
+// A segment is a file with one stream of bytes (storage/fs/sectors.h). Copies of a header fill the
+// first block, and frames follow. A frame is one atomic mutation of the log: a head, then items,
+// which are the keys and values of log_record.h.
 #pragma once
 
 #include <cstdint>
@@ -20,14 +23,14 @@ inline constexpr uint64_t kFramesBegin = storage::kBlockContentBytes;
 inline constexpr char kSegmentSuffix[] = ".segment";
 
 struct SegmentHeader {
-  uint64_t number = 0;        // segments follow each other in this order
-  uint64_t epoch = 0;         // random; tells this use of the file from earlier ones
-  uint64_t previous = 0;      // number of the segment before; 0: none is needed
-  uint64_t previous_end = 0;  // position at which that one ends
+  uint64_t number = 0;  // orders the segments
+  uint64_t epoch = 0;  // random; distinguishes this use of the file from earlier ones
+  uint64_t previous = 0;  // number of the preceding segment; 0 if none is needed
+  uint64_t previous_end = 0;  // end position of the preceding segment
   // The log's last entry when the segment was begun.
   LogIndex last_index = 0;
   Term last_term = 0;
-  uint64_t file_bytes = 0;  // The file had this size when the segment was begun; 0 means unknown.
+  uint64_t file_bytes = 0;  // file size when the segment was begun; 0: unknown
   bool sealed = false;      // A later segment is durable, so this one cannot be the newest.
   bool operator==(const SegmentHeader&) const = default;
 
@@ -36,7 +39,8 @@ struct SegmentHeader {
 
 // Content of the first block.
 std::string EncodeSegmentHeader(const SegmentHeader& header);
-// `bytes` are those of one copy. kCorruption: this is no header. kSerialization: it has another format version.
+// Decodes one copy of the header. Returns kCorruption if it is invalid, and kSerialization for
+// another format version.
 Result<SegmentHeader> DecodeSegmentHeader(std::string_view bytes);
 
 struct Segment {
@@ -55,7 +59,7 @@ Status CheckSegmentSize(const Segment& segment);
 struct FrameHead {
   static constexpr size_t kBytes = 25;
   enum Flag : uint8_t {
-    kState = 1,         // all records at the segment's begin
+    kState = 1,  // holds all records; the first frame of a segment
     kReplacesLog = 2,   // the log is replaced by a snapshot; entries may follow
     kUnsynced = 4,      // written without a sync
     kOlderDurable = 8,  // all older segments were durable when it was written
@@ -67,18 +71,18 @@ struct FrameHead {
   uint8_t flags = 0;
 
   bool Has(Flag flag) const { return (flags & flag) != 0; }
-  // All older segments were durable when this was written: it says so, something in its own segment was durable,
-  // or it was synced itself, which is done after them.
+  // True if all older segments were durable when this frame was written: its flag says so, part of
+  // its own segment was durable, or it was synced (a sync covers older segments first).
   bool ProvesOlderDurable() const { return Has(kOlderDurable) || durable > 0 || !Has(kUnsynced); }
 };
 
-// The checksum covers epoch and position, so that no copy of a frame is mistaken for one.
+// The checksum covers epoch and position, so that stale or copied bytes never pass for a frame.
 std::string EncodeFrameHead(const FrameHead& head, uint64_t epoch, uint64_t position);
 bool DecodeFrameHead(std::string_view bytes, uint64_t epoch, uint64_t position, FrameHead* head);
 
 // Precedes the value of an item.
 void PutItemHead(std::string_view key, uint64_t value_bytes, std::string* out);
-// Takes the next item from *in. False if it is malformed.
+// Takes the next item from *in. Returns false if it is malformed.
 bool GetItem(std::string_view* in, std::string_view* key, std::string_view* value);
 
 }  // namespace kiwi::raft

@@ -1,4 +1,3 @@
-// The items of a frame: what an entry or a record takes in a segment, and how it is written.
 #pragma once
 
 #include <cstdint>
@@ -16,10 +15,11 @@ namespace kiwi::raft {
 
 uint64_t EntryItemBytes(const Entry& entry);
 void AppendEntryItem(const Entry& entry, storage::SectorWriter* writer);
-// All records of the state, for the begin of a segment.
+// Returns all records of the state as items, for the first frame of a segment.
 std::string StateItems(const LogState& state);
 
-// Appends the entries in [lo, end), all of which the region contains. kCorruption if one is missing.
+// Appends the entries in [lo, end), which must lie in the region. Returns kCorruption if one is
+// missing.
 Status ReadRegion(const LogRegion& region, LogIndex lo, LogIndex end, std::vector<Entry>* entries);
 
 }  // namespace kiwi::raft

@@ -14,7 +14,7 @@ namespace {
 
 // Attempts to read a block that is being written.
 constexpr int kReadTries = 20;
-// So many full segments may wait for a sync.
+// Limit for full segments that wait for a sync.
 constexpr size_t kFullMax = 4;
 constexpr int kVerifyTries = 3;
 constexpr size_t kVerifyWindowBytes = size_t{256} << 10;
@@ -31,8 +31,8 @@ SegmentLog::SegmentLog(const SegmentLogOptions& options,
       folder_(std::move(folder)),
       pool_(folder_.get(), storage::RoundUpToBlock(options.segment_bytes), &failure_) {}
 
-// An empty frame records that all before it is durable. Without it, a gap in the writes that the last
-// sync covered would pass for a torn write.
+// A final empty frame records that everything before it is durable. Without it, a gap in the writes
+// that the last sync covered would look like a torn write.
 SegmentLog::~SegmentLog() {
   const std::shared_ptr<storage::SectorWriter> last = writer();
   if (!last || !last->synced() || !watch_.Check().ok()) return;
@@ -140,7 +140,7 @@ Status SegmentLog::StoreSnapshot(const SnapshotMeta& meta) {
 Status SegmentLog::StoreBase(const LogBase& base, LogIndex /*first*/) {
   records_.clear();
   AddRecord(kBaseKey, base);
-  // Synced, because the segments before it are used again.
+  // Sync, because the compacted segments will be reused.
   KIWI_RETURN_IF_ERROR(WriteFrame(nullptr, 0, 0, true));
   const LogIndex last = LastIndex();
   {
@@ -243,7 +243,7 @@ Status SegmentLog::BeginSegment(uint64_t frame_bytes, uint8_t unsynced) {
   writer_ = next;
   if (old->synced()) return {};
   full_.push_back(old);
-  pool_.SyncSoon(old);  // or whoever writes would wait for the disk
+  pool_.SyncSoon(old);  // In the background, so that no writer waits for it.
   return {};
 }
 
@@ -269,7 +269,7 @@ Status SegmentLog::ReadStored(LogIndex lo, LogIndex end, std::vector<Entry>* ent
     const LogIndex until = i + 1 < regions.size() ? std::min(end, regions[i + 1].first) : end;
     const size_t before = entries->size();
     Status status;
-    // The newest block may be written again at this moment: then it is read half old, half new.
+    // A block that is being rewritten may be read half old and half new, so retry.
     for (int tries = 0; tries < kReadTries; ++tries) {
       entries->resize(before);
       status = ReadRegion(regions[i], lo, until, entries);
@@ -293,7 +293,7 @@ Status SegmentLog::Verify(Pace pace) const {
     const uint64_t end = i + 1 < segments.size() ? segments[i + 1]->header.previous_end : durable;
     if (end == 0) continue;  // The header may not be written yet.
     Status status = VerifySegment(*segments[i], end, pace);
-    // A block that is being written is read half old, half new.
+    // A block that is being rewritten may be read half old and half new, so retry.
     for (int tries = 1; tries < kVerifyTries && status.code() == StatusCode::kCorruption; ++tries) {
       status = VerifySegment(*segments[i], end, pace);
     }

@@ -1,14 +1,14 @@
-// The log's own engine: recycled segments whose blocks were written before. A synced Write() is one
-// write to the file, which the disk has at its end: no metadata change, no second log, no compaction.
+// The default engine of the log: fixed-size segment files that are recycled and overwritten in
+// place (segment_format.h). Their blocks have been written before, so a synced Write() is a single
+// write to the file, without a metadata change, a second log or background compaction.
 //
-//   segments   one file each, of a fixed size, overwritten in place (segment_format.h)
-//   frames     one for each mutation; the last one is complete, or never happened (frame_reader.h)
-//   records    all of them stand at the begin of each segment, so older segments are not needed for
-//              hard state, membership and the like
+// Each mutation is one frame, which is either complete or counts as never written. Each segment
+// starts with all records (hard state, membership and so on), so older segments are needed only for
+// their entries.
 //
-// Each start, and each Resume(), writes anew what may not be durable. So nothing is ever appended behind
-// a torn write, and nothing is trusted that only the page cache may have. If the disk is too full for
-// that, the log opens as a failed one: it can be read, and takes writes after a Resume().
+// Each start and each Resume() rewrites whatever may not be durable. So nothing is ever appended
+// after a torn write, and nothing is trusted that may be only in the page cache. If the disk is too
+// full for that, the log opens as failed: it can be read, and accepts writes after a Resume().
 #pragma once
 
 #include <cstdint>
@@ -64,7 +64,7 @@ class SegmentLog final : public DurableLog {
   SegmentLog(const SegmentLogOptions& options, std::unique_ptr<storage::DirectoryLock> lock,
              std::unique_ptr<storage::BlockFolder> folder);
 
-  // Opens the log as one that has failed with `failure`, unless that is ok.
+  // Opens the log in the failed state, unless `failure` is ok.
   static Result<std::unique_ptr<SegmentLog>> OpenAs(const SegmentLogOptions& options,
                                                     const Status& failure);
 
@@ -86,13 +86,14 @@ class SegmentLog final : public DurableLog {
   Result<Found> FindSegments() const;
   // Replays the chain into *state and places_. Returns how many of its segments are durable.
   Result<size_t> Replay(Found* found, LogState* state);
-  // Keeps the first `kept` segments, which are durable, and replaces the others by one that is.
+  // Keeps the first `kept` segments, which are durable, and rewrites the others into one durable
+  // segment.
   Status Rewrite(size_t kept, const LogState& state, SegmentFile file, uint64_t number);
   Status CopyEntries(uint64_t from, const SegmentRef& to, LogIndex first, LogIndex last,
                      storage::SectorWriter* writer, EntryPlaces* places) const;
   Status ReplaceFiles(const LogState& state, const std::vector<Entry>& entries,
                       const SegmentFile& file);
-  // Makes `next`, whose frames are in `writer`, the newest segment, behind the first `kept` ones.
+  // Makes `next`, whose frames are in `writer`, the newest segment, after the first `kept` ones.
   // Returns the segments that it replaces.
   Result<std::vector<SegmentRef>> Publish(size_t kept, const SegmentRef& next,
                                           const std::shared_ptr<storage::SectorWriter>& writer,
@@ -102,18 +103,18 @@ class SegmentLog final : public DurableLog {
   // Reads the segment up to position `end` from the file that now has its name.
   Status VerifySegment(const Segment& segment, uint64_t end, Pace pace) const;
 
-  // Writes records_ and the batch's entries, if there is one, as one frame.
+  // Writes records_ and the entries of `batch` (which may be null) as one frame.
   Status WriteFrame(const LogBatch* batch, size_t skip, uint8_t flags, bool sync);
   Status AppendFrame(const LogBatch* batch, size_t skip, uint64_t item_bytes, FrameHead head,
                      bool sync);
-  // Makes these durable, in this order.
+  // Syncs the writers in order.
   Status SyncAll(const Writers& writers);
-  // `unsynced`: FrameHead::kUnsynced if the frame that needs the space is.
+  // `unsynced` is the FrameHead::kUnsynced bit of the frame that needs the space.
   Status BeginSegment(uint64_t frame_bytes, uint8_t unsynced);
   template <typename Record>
   void AddRecord(std::string_view key, const Record& record);
   std::shared_ptr<storage::SectorWriter> writer() const;
-  // Gives back the oldest segments if none of their entries is in the log any more.
+  // Returns the oldest segments to the pool once none of their entries is in the log.
   void FreeSegments();
 
   const SegmentLogOptions options_;
@@ -124,14 +125,14 @@ class SegmentLog final : public DurableLog {
   SegmentPool pool_;
   storage::IoMeter meter_;
 
-  // The oldest segment comes first, and the last one is written to. The mutating thread changes the
-  // list under places_mu_, and only other threads need the lock to read it.
+  // Oldest first; the last one is being written. The mutating thread changes the list under
+  // places_mu_, and only other threads need that lock to read it.
   std::deque<SegmentRef> segments_;
 
   // Used only by the mutating thread.
   bool seal_due_ = false;     // SealPrevious must follow once the newest segment is durable.
-  std::string records_;       // items of the next frame that are no entries
-  uint64_t frame_begin_ = 0;  // position of the last one
+  std::string records_;  // the next frame's items, except for entries
+  uint64_t frame_begin_ = 0;  // position of the last frame
 
   mutable Mutex places_mu_;
   EntryPlaces places_ KIWI_GUARDED_BY(places_mu_);
@@ -139,7 +140,7 @@ class SegmentLog final : public DurableLog {
   // The writers of older segments whose last writes may not be durable, oldest first. Each sync begins with
   // them.
   Writers full_ KIWI_GUARDED_BY(places_mu_);
-  uint64_t segment_bytes_ KIWI_GUARDED_BY(places_mu_) = 0;  // size of segments_
+  uint64_t segment_bytes_ KIWI_GUARDED_BY(places_mu_) = 0;  // total size of segments_
 };
 
 }  // namespace kiwi::raft

@@ -14,7 +14,7 @@
 namespace kiwi::raft {
 namespace {
 
-// A log that needs the next segment so soon is written faster than files can be written twice.
+// If segments are taken at shorter intervals, there is no time to zero new files first.
 constexpr int64_t kQuickNs = 2'000'000'000;
 
 Status EmptyFirstBlock(storage::BlockFile* file) {
@@ -72,7 +72,7 @@ Result<SegmentFile> SegmentPool::TakeNew(uint64_t bytes) {
     MutexLock lock(mu_);
     number = ++last_number_;
   }
-  // To write all of it twice would take longer than to wait for the file system once.
+  // Only reserve the blocks: zeroing them first would cost more than one metadata update.
   return Create(number, std::max<uint64_t>(file_bytes_, storage::RoundUpToBlock(bytes)),
                 storage::BlockFolder::Blocks::kReserved);
 }
@@ -83,9 +83,9 @@ Result<SegmentFile> SegmentPool::Take(uint64_t bytes) {
   ++taken_;
   const int64_t now_ns = SystemClock().MonotonicNs();
   grows_quickly_ = now_ns - std::exchange(taken_ns_, now_ns) < kQuickNs;
-  failure_ = {};  // tries again
+  failure_ = {};  // Lets the thread try again.
   wanted_.NotifyAll();
-  if (free_.empty() && takes_long_) {  // which takes long on a busy disk
+  if (free_.empty() && takes_long_) {  // Do not wait for the thread on a busy disk.
     const uint64_t number = ++last_number_;
     mu_.Unlock();
     Result<SegmentFile> created =

@@ -1,4 +1,5 @@
-// How SegmentLog reads its folder, and writes the newest segment anew.
+// Recovery of a SegmentLog: finds the chain of segments in the folder, replays it, and rewrites the
+// part that may not be durable.
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
@@ -18,7 +19,7 @@ namespace {
 // Entries are copied in writes of about this size.
 constexpr uint64_t kCopyBytes = uint64_t{1} << 20;
 
-// Number in a segment file's name; 0: it is another file.
+// Returns the number in a segment file's name, or 0 for any other file.
 uint64_t FileNumber(std::string_view name) {
   if (!name.ends_with(kSegmentSuffix)) return 0;
   name.remove_suffix(std::string_view(kSegmentSuffix).size());
@@ -27,7 +28,7 @@ uint64_t FileNumber(std::string_view name) {
   return parsed.ptr == name.data() + name.size() ? number : 0;
 }
 
-// Returns a writer for the frames of a segment that is written anew, with the records in its buffer.
+// Returns a writer for the frames of a rewritten segment, with the records already in its buffer.
 std::shared_ptr<storage::SectorWriter> BeginFrames(const Segment& segment,
                                                    const std::string& state_items) {
   auto writer =
@@ -38,7 +39,7 @@ std::shared_ptr<storage::SectorWriter> BeginFrames(const Segment& segment,
   return writer;
 }
 
-// Appends the entries, which begin at index `first`, to such a segment as one frame.
+// Appends the entries, which start at index `first`, to a rewritten segment as one frame.
 Status CopyFrame(std::span<const Entry> entries, LogIndex first, const SegmentRef& to,
                  storage::SectorWriter* writer, EntryPlaces* places) {
   FrameHead head{.durable = writer->durable()};
@@ -54,13 +55,13 @@ Status CopyFrame(std::span<const Entry> entries, LogIndex first, const SegmentRe
 
 struct SegmentLog::Found {
   std::deque<SegmentRef> chain;     // oldest first
-  std::vector<SegmentFile> unused;  // hold a segment that the chain does not need
-  std::vector<SegmentFile> free;    // can be used at once
+  std::vector<SegmentFile> unused;  // valid segments that the chain does not need
+  std::vector<SegmentFile> free;  // ready for reuse
   uint64_t last_file = 0;           // highest number in a file's name
   uint64_t last_number = 0;         // highest number of a segment
 
-  // Drops the segments from `from` on. False, and nothing is dropped, if one of them proves that all
-  // older ones were durable.
+  // Drops the segments from `from` on. Returns false, and drops nothing, if one of them proves that
+  // all older ones were durable.
   Result<bool> DropUnsyncedFrom(size_t from);
 };
 
@@ -105,14 +106,15 @@ Result<SegmentLog::Found> SegmentLog::FindSegments() const {
     return CorruptLog(fmt::format("the segment after {} is missing, or has lost its header",
                                   segments.front()->name));
   }
-  // From the newest one back to the first that does not need, or no longer has, one before it.
+  // Follow the chain back from the newest segment, until a predecessor is not needed or is gone.
   for (const SegmentRef& segment : segments) {
     const uint64_t number = segment->header.number;
     found.last_number = std::max(found.last_number, number);
     const uint64_t wanted = found.chain.empty() ? number : found.chain.front()->header.previous;
     bool belongs = number == wanted;
     if (number <
-        wanted) {  // that one was compacted, or a power failure took it before it was synced
+        wanted) {
+          // The predecessor was compacted, or was lost in a power failure before it was synced.
       KIWI_ASSIGN_OR_RETURN(belongs, found.DropUnsyncedFrom(0));
     }
     if (belongs) {
@@ -142,7 +144,7 @@ Status SegmentLog::ReadOnly(LogState* state) {
   if (found.chain.empty()) return failure_.Get();
   KIWI_RETURN_IF_ERROR(Replay(&found, state).status());
   MutexLock lock(places_mu_);
-  // Only its figures are used, because the log has failed.
+  // Used only for statistics, because the log has failed.
   writer_ = std::make_shared<storage::SectorWriter>(segments_.back()->file,
                                                     segments_.back()->header.mark(), 0);
   for (const SegmentRef& live : segments_) segment_bytes_ += live->file->size();
@@ -162,8 +164,8 @@ Status SegmentLog::ReadFolder(LogState* state) {
     pool_.Start(std::move(found.free), found.last_file);
     return pool_.Take(0);
   };
-  // On a full disk, an attempt to resume fails here, before much is read in vain. A start takes the
-  // file last, so that it changes nothing in a damaged log.
+  // A resume takes its file first, so that it fails early on a full disk. A start takes it last, so
+  // that it changes nothing in a damaged log.
   SegmentFile file;
   if (resumes) {
     KIWI_ASSIGN_OR_RETURN(file, take_file());
@@ -205,7 +207,7 @@ Status SegmentLog::Rewrite(size_t kept, const LogState& state, SegmentFile file,
     MutexLock lock(places_mu_);
     places = places_;
   }
-  // The first entry to be copied, and the size of all.
+  // Find the first entry to copy, and the total size.
   const SegmentRef oldest = segments_.empty() ? nullptr : segments_[kept];
   const uint64_t from = oldest == nullptr ? 0 : oldest->header.number;
   const std::string state_items = StateItems(state);
@@ -245,7 +247,7 @@ Result<std::vector<SegmentRef>> SegmentLog::Publish(
     size_t kept, const SegmentRef& next, const std::shared_ptr<storage::SectorWriter>& writer,
     EntryPlaces places) {
   KIWI_RETURN_IF_ERROR(writer->Write(true));
-  // The segment begins to exist with its header, when all else is durable.
+  // The header goes last: it makes the segment exist, once everything else is durable.
   KIWI_RETURN_IF_ERROR(WriteSegmentHeader(next->file, next->header, true));
   std::vector<SegmentRef> replaced;
   MutexLock lock(places_mu_);
@@ -265,7 +267,7 @@ Status SegmentLog::StoreAnew(const LogState& state, const std::vector<Entry>& en
   uint64_t content = kFramesBegin + FrameHead::kBytes + StateItems(state).size();
   for (const Entry& entry : entries) content += FrameHead::kBytes + EntryItemBytes(entry);
   const Result<SegmentFile> file = pool_.TakeNew(storage::FileBytes(content));
-  // Nothing has changed yet, so the log goes on in the files that it has.
+  // Nothing has changed yet, so the log continues in its current files.
   if (file.status().code() == StatusCode::kNoSpace) return file.status();
   KIWI_RETURN_IF_ERROR(
       failure_.Record(file.ok() ? ReplaceFiles(state, entries, *file) : file.status()));
@@ -273,7 +275,7 @@ Status SegmentLog::StoreAnew(const LogState& state, const std::vector<Entry>& en
   return {};
 }
 
-// No old file is used again, not even a free one, because it may be deleted, shortened or unreadable.
+// Reuses no old file, not even a free one, because it may be deleted, truncated or unreadable.
 Status SegmentLog::ReplaceFiles(const LogState& state, const std::vector<Entry>& entries,
                                 const SegmentFile& file) {
   pool_.Stop();

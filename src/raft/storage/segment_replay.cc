@@ -47,7 +47,7 @@ Status SegmentReplay::BeginSegment(const SegmentRef& segment, FrameReader* frame
     return frames->Damage(0, fmt::format("entries {} to {} are missing before this segment",
                                          state_->last_index() + 1, header.last_index));
   }
-  // A segment that was written anew after a start has no trace of entries that were replaced.
+  // A segment that was rewritten at a start holds no trace of replaced entries.
   if (header.last_index < state_->base_index()) {
     state_->Restore(header.last_index, header.last_term);
     places_->Clear();
@@ -95,7 +95,8 @@ Status SegmentReplay::AddEntry(const Entry& entry) {
   if (frame_first_ == 0) {
     frame_first_ = entry.index;
     if (entry.index <= state_->base_index()) {
-      // It replaced entries of a segment that is gone. The base will turn out to be at or behind it.
+      // This entry replaced entries of a segment that is gone. The final base will be at or after
+      // it.
       state_->Restore(entry.index - 1, 0);
       places_->Clear();
     } else if (entry.index <= state_->last_index()) {

@@ -1,4 +1,3 @@
-// Rebuilds the log's state and the places of its entries from its segments, oldest first.
 #pragma once
 
 #include <cstdint>
@@ -15,17 +14,18 @@ namespace kiwi::raft {
 
 class SegmentReplay {
  public:
-  // Both must be empty.
+  // `state` and `places` must be empty.
   SegmentReplay(LogState* state, EntryPlaces* places) : state_(state), places_(places) {}
 
-  // `end`: position at which the next segment says that this one ends; nothing: it is the newest, and
-  // its last write may be torn. kCorruption names file and offset. If ended_early(), a power failure may have
-  // taken writes that were not synced. Later segments tell.
+  // Replays one segment. `end` is its end position according to the next segment, or nullopt for
+  // the newest one, whose last write may be torn. Returns kCorruption with file and offset. If
+  // ended_early() is then true, the cause may be a power failure before a sync; later segments
+  // decide that.
   Status Add(const SegmentRef& segment, std::optional<uint64_t> end);
   // After the last segment: drops compacted entries, and checks that nothing is missing.
   Status Finish();
 
-  uint64_t end() const { return end_; }  // position behind the last complete frame
+  uint64_t end() const { return end_; }  // position after the last complete frame
   bool ended_early() const { return ended_early_; }
   // The last segment proves that all older ones are durable.
   bool proves_older_durable() const { return proves_older_; }

@@ -18,8 +18,8 @@ namespace {
 constexpr ServiceKind kCallHead = 1;
 constexpr ServiceKind kCallBody = 2;
 
-constexpr size_t kOpenCallsMax = 4096;  // This limit holds for each address.
-// A lane of a connection takes nothing more while this much is unsent.
+constexpr size_t kOpenCallsMax = 4096;  // per address
+// A lane refuses new messages while this much is unsent.
 constexpr size_t kCallLaneBytes = size_t{64} << 20;
 
 size_t UnsentIn(const Link* link, bool bulk) {
@@ -210,8 +210,8 @@ void CallHub::SendReply(Channel& channel, bool bulk, Header header, std::string 
 // --- connections ---
 
 void CallHub::OnEstablished(Link& link) {
-  // The hub keeps the limits itself, so that a head is never queued without its body. Bodies are not
-  // compressed, because that would take the time of the thread that also sends heartbeats.
+  // The hub enforces the limits itself, so that a head is never queued without its body. Bodies are
+  // not compressed, because this thread also sends the heartbeats.
   constexpr size_t kUnlimited = std::numeric_limits<size_t>::max();
   const SendQueueOptions queue = {.bytes_max = {kUnlimited, kUnlimited},
                                   .count_max = {kUnlimited, kUnlimited},
@@ -300,7 +300,7 @@ void CallHub::Tick(int64_t now_ms) {
              Status(StatusCode::kNetwork, "node " + address + " did not answer in time"));
     }
   }
-  // There may be a thousand links, so they are looked at, and ping, less often than those of members.
+  // There may be a thousand links, so check and ping them less often than those of members.
   if (faults_.active() || now_ms - links_ticked_ms_ >= 2 * options_.ping_interval_ms)
     TickLinks(now_ms);
 }
@@ -318,7 +318,7 @@ void CallHub::TickLinks(int64_t now_ms) {
                  Status(StatusCode::kAborted, "TLS between nodes was turned on or off"));
     } else if (link.dialed() && channel->calls.empty() &&
                now_ms - channel->used_ms > options_.call_idle_ms) {
-      // Only the caller closes an idle connection, so no request can be on its way.
+      // Only the caller closes an idle connection, so that no request can be in flight.
       link.Close(LinkError::kReset, Status(StatusCode::kAborted, "the connection is idle"));
     }
   }

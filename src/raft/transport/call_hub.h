@@ -1,5 +1,5 @@
-// Implements calls (calls.h), and owns their connections. These are kept apart from the links of members, so
-// they neither count against incoming_max nor cost time in an iteration in which they are idle.
+// Implements calls (calls.h), and owns their connections. These are separate from the links of
+// members, so they do not count against incoming_max, and cost no time while idle.
 #pragma once
 
 #include <cstddef>
@@ -26,10 +26,11 @@
 
 namespace kiwi::raft {
 
-// Only the transport's loop calls the methods, except those of Calls and those that stop the hub.
+// Only the transport's loop calls the methods, except for those of Calls and those that stop the
+// hub.
 class CallHub final : public Calls, private LinkOwner {
  public:
-  // Both ends of a connection for calls give this identity, which no member has.
+  // The id that both ends of a call connection use. No member has it.
   static constexpr NodeId kStranger = ~NodeId{0};
 
   // The arguments must outlive the hub.
@@ -44,12 +45,12 @@ class CallHub final : public Calls, private LinkOwner {
   void Pump();
   bool WantsPump() const;
   void Tick(int64_t now_ms);
-  // Call the first method before the loop stops, and the second one afterwards.
+  // Call StopTaking before the loop stops, and FailRemaining afterwards.
   void StopTaking();
   void FailRemaining();
 
  private:
-  // Passes work to the loop for as long as that exists. Replies share it, because they may outlive the hub.
+  // Posts work to the loop while that exists. Replies share it, because they may outlive the hub.
   class Mailbox {
    public:
     explicit Mailbox(net::Loop* loop) : loop_(loop) {}
@@ -62,7 +63,7 @@ class CallHub final : public Calls, private LinkOwner {
     net::Loop* loop_ KIWI_GUARDED_BY(mu_);
   };
   struct OpenCall {
-    CallRequest request;  // Its body is null once it was sent.
+    CallRequest request;  // Its body is null once sent.
     int64_t deadline_ms = 0;
     Done done;
   };
@@ -77,13 +78,14 @@ class CallHub final : public Calls, private LinkOwner {
 
     static auto Fields(auto& h) { return std::tie(h.id, h.service, h.from, h.verdict, h.head); }
   };
-  // A connection, from the first attempt to open it. Calls of this node to itself have one without a link.
+  // A connection, from the first attempt to open it. Calls to this node itself use a channel
+  // without a link.
   struct Channel {
-    std::string address;  // It is empty if the other node has opened the connection.
+    std::string address;  // empty if the other node has dialed
     bool local = false;
     std::unique_ptr<Link> link;
-    std::map<uint64_t, OpenCall> calls;  // The ids ascend in the order of the calls.
-    size_t waiting_bytes[2] = {};        // These bodies wait for the connection, by lane.
+    std::map<uint64_t, OpenCall> calls;  // by id, in call order
+    size_t waiting_bytes[2] = {};  // bodies that wait for the connection, by lane
     std::optional<Header> announced[2];
     int64_t used_ms = 0;
   };
@@ -127,9 +129,9 @@ class CallHub final : public Calls, private LinkOwner {
   const std::shared_ptr<Mailbox> mailbox_;
   std::map<CallService, Callee*> callees_;
 
-  std::map<std::string, ChannelPtr> dialed_;  // The keys are the addresses.
+  std::map<std::string, ChannelPtr> dialed_;  // by address
   std::unordered_map<const Link*, ChannelPtr> linked_;
-  std::unordered_set<Link*> sending_;  // These links have something in their queues.
+  std::unordered_set<Link*> sending_;  // links with queued messages
   size_t accepted_count_ = 0;
   uint64_t last_id_ = 0;
   int64_t links_ticked_ms_ = 0;

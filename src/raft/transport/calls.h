@@ -1,10 +1,10 @@
-// Calls are requests with one reply each, between any nodes and tools that share a secret. They go to an
-// address, and the ids of nodes and clusters play no part in them. See docs/formats.md, "Between nodes".
+// Calls are requests with one reply each, between any nodes and tools that share a secret. They go
+// to an address, regardless of node and cluster ids. See docs/formats.md, "Between nodes".
 //
-// The first call to an address opens a connection, which stays open until it has been idle for a while. A failed
-// connection is not logged, and the next call tries again at once.
-// Requests keep their order within a lane, and are never sent twice. Injected faults that name "any node" as
-// one end also hit calls, except those of a node to its own announced address.
+// The first call to an address opens a connection, which stays open until it has been idle for a
+// while. A failed connection is not logged, and the next call retries at once. Requests keep their
+// order within a lane, and are never sent twice. Injected faults for "any node" also affect calls,
+// except those of a node to its own announced address.
 #pragma once
 
 #include <cstdint>
@@ -17,7 +17,7 @@
 
 namespace kiwi::raft {
 
-// The host defines both parts. They are separate so that nobody copies a large body to add a few bytes.
+// Both parts are opaque. They are separate so that adding a small head does not copy a large body.
 struct CallMessage {
   std::string head;
   std::string body;
@@ -29,18 +29,19 @@ struct CallRequest {
   std::string host;
   int port = 0;
   std::string head;
-  std::shared_ptr<const std::string> body;  // It must not be null.
+  std::shared_ptr<const std::string> body;  // must not be null
   bool bulk = false;                        // The request and its reply yield to other calls.
   int64_t timeout_ms = 0;
   CallService service = CallService::kShards;
-  // The member of this node's group at that address, if any. An injected partition between the two fails the call.
+  // The member of this node's cluster at that address, if any. An injected partition between the
+  // two fails the call.
   NodeId peer = kNoNode;
 };
 
 // Serves calls. The methods run on the transport's thread, and must not wait.
 class Callee {
  public:
-  // Any thread may call it, at most once. It does nothing once the connection or the transport is gone.
+  // Call at most once, from any thread. Does nothing if the connection or the transport is gone.
   using Reply = std::function<void(CallMessage)>;
 
   virtual ~Callee() = default;
@@ -49,16 +50,17 @@ class Callee {
 
 class Calls {
  public:
-  // If `sent` is false, the request has surely not reached a callee and never will.
+  // If `sent` is false, the request has certainly not reached a callee, and never will.
   using Done = std::function<void(Result<CallMessage> reply, bool sent)>;
 
   virtual ~Calls() = default;
 
-  // Call this before the transport starts. The callee must exist until the transport has stopped.
+  // Call before the transport starts. The callee must live until the transport has stopped.
   virtual void SetCallee(CallService service, Callee* callee) = 0;
-  // Calls `done` exactly once: on the transport's thread, in its Stop, or after that within this call. Any
-  // thread may call. The errors are kBusy if too much is queued for the address, kConfig if a handshake fails or
-  // the service has no callee, kInvalidArgument if the body is too long, and otherwise kNetwork.
+  // Thread-safe. Calls `done` exactly once: on the transport's thread, during its Stop, or inline
+  // if it has stopped. Errors: kBusy if too much is queued for the address, kConfig if a handshake
+  // fails or the service has no callee, kInvalidArgument if the body is too long, and otherwise
+  // kNetwork.
   virtual void Call(CallRequest request, Done done) = 0;
 };
 

@@ -1,4 +1,3 @@
-// Messages delayed by an injected fault, in order or individually.
 #pragma once
 
 #include <algorithm>
@@ -13,14 +12,14 @@
 
 namespace kiwi::raft {
 
-// Not thread-safe.
+// Holds messages that an injected fault delays, in order or individually. Not thread-safe.
 template <typename T>
 class DelayLine {
  public:
   bool empty() const { return held_.empty(); }
   size_t size() const { return held_.size(); }
-  // True if this message must pass through the line: it is delayed, or follows a delayed message
-  // whose order counts.
+  // True if this message must go through the line: it is delayed, or must not overtake a delayed
+  // one.
   bool Wants(const fault::LinkVerdict& verdict) const {
     return verdict.delay_ms > 0 || in_order_ > 0;
   }
@@ -32,8 +31,8 @@ class DelayLine {
     }
     held_.emplace(due, Held{std::move(item), !verdict.reorder});
   }
-  // Takes the next item if it is due. If it is not due yet, `loop` wakes up when it is. Call this on that loop's thread
-  // in each iteration.
+  // Takes the next item if it is due, and otherwise schedules a wake-up of `loop`. Call on that
+  // loop's thread in each iteration.
   bool PopDue(net::Loop& loop, T* item) {
     if (held_.empty()) return false;
     if (const int64_t due_ns = held_.begin()->first; due_ns > SystemClock().MonotonicNs()) {

@@ -63,7 +63,7 @@ Result<ParsedFrame> ParseFrame(std::string_view in, size_t payload_bytes_max) {
       !GetFixed(&header, &frame.raw_bytes) || !GetFixed(&header, &crc)) {
     return Corrupt("a frame's header does not decode");
   }
-  // Before the payload is here, so that damage in a length is not waited for.
+  // Validate the header first, so that a damaged length does not make the link wait for a payload.
   if (type < static_cast<uint8_t>(FrameType::kHello) ||
       type > static_cast<uint8_t>(FrameType::kService) || (frame.flags & ~kFlagsKnown) != 0 ||
       reserved != 0) {

@@ -1,5 +1,6 @@
 // Frames are the unit of data between nodes: a header, a checksum and at most kFrameBytesMax of
-// payload (docs/formats.md, "Between nodes").
+// payload (docs/formats.md, "Between nodes"). This file also splits the entries of an append into
+// frames, and reassembles them.
 #pragma once
 
 #include <cstddef>
@@ -22,7 +23,7 @@ enum class FrameType : uint8_t {
   kProof,
   kIdentity,
   kWelcome,
-  kRefuse,   // replaces any of them; the connection closes after it
+  kRefuse,  // replaces any handshake frame; the connection then closes
   kPing,     // any payload
   kPong,     // the ping's payload
   kMessage,  // a Raft message without its entries; with kFrameMore they follow in kEntries

@@ -24,7 +24,7 @@ std::string DrawNonce() {
   return nonce;
 }
 
-// However many bytes are equal, it takes the same time.
+// Compares in constant time.
 bool Equal(std::string_view a, std::string_view b) {
   return a.size() == b.size() && CRYPTO_memcmp(a.data(), b.data(), a.size()) == 0;
 }
@@ -57,7 +57,7 @@ std::string Handshake::Write(FrameType type, uint8_t kind, std::string_view cont
     default:
       awaited_ = FrameType::kWelcome;
   }
-  if (secret_ == nullptr) return payload;  // refused unheard: there is nothing to say
+  if (secret_ == nullptr) return payload;  // An unproven dialer learns nothing.
   payload = content;
   return payload + Mac(*secret_, side_, type, kind, wanted_, content);
 }
@@ -103,7 +103,7 @@ Result<std::string_view> Handshake::ReadProven(const Frame& frame) {
     if (Equal(mac, Mac(*secret_, writer, frame.type, frame.kind, wanted_, content))) return content;
     return Refused("the peer has another raft.secret");
   }
-  // Each is tried, whichever matches: the time tells nothing.
+  // Try all combinations without stopping at a match, so that timing reveals nothing.
   const NodeId self = wanted_;
   for (const std::string& secret : secrets_) {
     for (const NodeId wanted : {self, kNoNode}) {
@@ -117,7 +117,7 @@ Result<std::string_view> Handshake::ReadProven(const Frame& frame) {
                  std::to_string(self));
 }
 
-// By a peer that does not know yet whom it refuses, and that has proven nothing itself.
+// Such a refusal comes before any proof, so it is unauthenticated and carries no reason.
 Status Handshake::ReadRefusal(const Frame& frame) const {
   if (frame.kind == static_cast<uint8_t>(Refusal::kVersion)) {
     return Refused("the peer speaks another version of the protocol than " +

@@ -1,11 +1,10 @@
 // Handshake between nodes (docs/formats.md, "Handshake"). Both sides prove that they know the
-// cluster's secret before they say who they are. The secret is never sent, and an unknown client
+// cluster's secret before they identify themselves. The secret is never sent, and an unknown client
 // learns only that Kiwi listens here.
 //
-// A proof is an HMAC-SHA256 with the secret. It covers the side that wrote it, the kind of frame,
-// the random values of both sides, the id of the requested node, and the frame's content. So a
-// proof cannot be sent back to its writer, repeated on another connection, or relayed to another
-// node.
+// A proof is an HMAC-SHA256 keyed with the secret. It covers the writer's side, the frame type,
+// both nonces, the id of the requested node, and the frame's content. So a proof cannot be
+// reflected to its writer, replayed on another connection, or relayed to another node.
 #pragma once
 
 #include <cstddef>
@@ -34,9 +33,9 @@ class Handshake {
   static constexpr size_t kNonceBytes = 32;
   static constexpr size_t kMacBytes = 32;
 
-  // secrets: the first one is used to connect, and all are accepted. Must not be empty, and must
-  // outlive this object. listener: the node that listens; kNoNode if any node at the address is
-  // wanted.
+  // The first of `secrets` is used to connect, and all are accepted. The list must not be empty,
+  // and must outlive this object. `listener` is the listening node, or kNoNode to accept any node
+  // at the address.
   Handshake(Side side, const std::vector<std::string>& secrets, NodeId listener);
 
   // Returns the payload of this side's next frame.
@@ -45,7 +44,7 @@ class Handshake {
   // refusal. kSerialization: another version. kCorruption: malformed, or not the expected frame.
   Result<std::string_view> Read(const Frame& frame);
 
-  // The node that the other side wants to reach, once it has proven itself; kNoNode: any.
+  // Returns the node that the dialer wants to reach, once it has proven itself; kNoNode: any.
   NodeId wanted() const { return wanted_; }
   // For the listener: returns true once the dialer has proven that it knows a secret.
   bool dialer_proven() const { return secret_ != nullptr; }
@@ -62,7 +61,7 @@ class Handshake {
 
   const Side side_;
   const std::vector<std::string>& secrets_;
-  const std::string* secret_ = nullptr;  // null: the connecting side has not proven itself yet
+  const std::string* secret_ = nullptr;  // null until the dialer has proven itself
   NodeId wanted_;
   FrameType awaited_;
   std::string nonces_[2];

@@ -16,8 +16,8 @@
 namespace kiwi::raft {
 namespace {
 
-// Maximum unsent data in the kernel before it reports the socket as writable. A heartbeat has to
-// wait behind these data, too.
+// The socket is reported writable only while the kernel holds less unsent data than this, because a
+// heartbeat must wait for those data too.
 constexpr int kNotSentLowWater = 256 << 10;
 
 // An injected fault holds at most this many pings and answers of a link, and drops further ones.
@@ -78,7 +78,7 @@ Evictable Link::AsEvictable() const {
                                                         : Evictable::StageOf(connection_->fd())};
 }
 
-// --- out ---
+// --- Sending ---
 
 void Link::WriteFrame(FrameType type, std::string_view payload, uint8_t kind) {
   Frame frame;
@@ -132,8 +132,8 @@ void Link::Tick(int64_t now_ms) {
   const uint64_t taken = written_ - connection_->unsent_bytes();
   if (taken != taken_by_socket_) {
     taken_by_socket_ = taken;
-    // Bytes that the kernel takes show that the peer's kernel acknowledges; a silent peer's buffer
-    // fills up soon. Pings alone do not count: they always find a few bytes of room.
+    // With a backlog, progress shows that the peer's kernel acknowledges data, because the buffer
+    // for a silent peer soon fills up. Pings alone prove nothing: a few bytes always fit.
     if (established_ && connection_->unsent_bytes() > 0) alive_ms_ = now_ms;
   }
   if (!established_) return TickHandshake(now_ms);
@@ -183,13 +183,14 @@ void Link::ReleaseProbes() {
   }
 }
 
-// --- in ---
+// --- Receiving ---
 
 void Link::OnInput(net::Connection& connection) {
   const size_t arrived = connection.input().data().size();
   const bool heard = !down_ && !Cut(peer_, options_.self);
   if (heard) alive_ms_ = MonotonicMs();
-  // A further frame must not reveal the verdict on a proof whose answer is delayed.
+  // Stop while suspended, or another frame would reveal the verdict on a proof whose answer is
+  // delayed.
   while (!down_ && !connection.suspended()) {
     const std::string_view in = connection.input().data();
     if (in.empty()) break;
@@ -291,7 +292,7 @@ Status Link::OnIdentityFrame(const Frame& frame, std::string_view content) {
   return {};
 }
 
-// Who has not proven anything learns no reason.
+// Handshake::Write drops the reason if the dialer has not proven itself.
 Status Link::Refuse(Refusal refusal, const Status& reason) {
   const size_t room = kHandshakeBytesMax - Handshake::kMacBytes;
   WriteHandshake(FrameType::kRefuse, static_cast<uint8_t>(refusal),
@@ -389,7 +390,7 @@ Status Link::OnServiceFrame(const Frame& frame, Assembly& lane) {
   return Status::Ok();
 }
 
-// --- the end ---
+// --- Closing ---
 
 void Link::CloseFor(const Status& reason) {
   const bool handshake = reason.code() == StatusCode::kInvalidArgument;
@@ -399,7 +400,7 @@ void Link::CloseFor(const Status& reason) {
 void Link::Close(LinkError error, const Status& reason) {
   if (down_) return;
   Down(error, reason);
-  // A refusal is written before the connection goes.
+  // Flush the refusal before closing.
   if (error == LinkError::kHandshake && !dialed_) {
     connection_->CloseAfterFlush();
   } else {

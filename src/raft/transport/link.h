@@ -1,5 +1,5 @@
-// One connection between nodes, including its handshake: sends and receives frames, and checks that
-// the peer is alive. Used only on the transport's loop.
+// Connections between nodes. A Link runs the handshake, sends and receives frames, and checks that
+// the peer is alive. LinkSecurity adds TLS before that. Used only on the transport's loop.
 #pragma once
 
 #include <atomic>
@@ -34,13 +34,13 @@ struct PeerCounters {
   std::atomic<uint64_t> errors[kLinkErrors] = {};
 };
 
-// The owner decides about links.
+// Accepts or refuses links, and receives their messages.
 class LinkOwner {
  public:
   virtual ~LinkOwner() = default;
-  // Returns what the peer is told about this node. Both ends have proven that they know the secret.
+  // Returns this node's identity for the peer. Both ends have proven that they know the secret.
   virtual PeerIdentity Introduce(const Link& link) = 0;
-  // Receives what the peer tells about itself. An error refuses the connection for this reason.
+  // Receives the peer's identity. An error refuses the connection with that reason.
   virtual Status OnIntroduced(Link& link, const PeerIdentity& peer) = 0;
   virtual void OnEstablished(Link& link) = 0;
   virtual void OnLinkMessage(Link& link, Message&& message) = 0;
@@ -68,18 +68,18 @@ class Link final : public net::Connection::Handler {
   bool evicted() const { return evicted_; }
   // Returns true if an injected partition has left the handshake of an accepted link unanswered.
   bool stalled() const { return stalled_; }
-  // The agreed values. Before the handshake: what this node wants (if it opened the connection).
+  // The agreed values. Before the handshake, a dialer has the values that it requests.
   StreamKind stream() const { return stream_; }
   NodeId peer() const { return peer_; }
   // Empty until the handshake has completed.
   const PeerIdentity& identity() const { return identity_; }
   // The node that the dialer wants to reach; kNoNode: any.
   NodeId wanted() const { return handshake_.wanted(); }
-  // Reason for which the peer refused this node.
+  // Returns the reason for which the peer has refused this node.
   Refusal told() const { return told_; }
   const std::string& address() const { return address_; }
 
-  // Call from OnIntroduced before returning an error: the reason that the peer is told.
+  // Sets the reason that the peer is told. Call from OnIntroduced before returning an error.
   void SetRefusal(Refusal refusal) { refusal_ = refusal; }
   // Call from OnEstablished.
   void SetOwner(LinkOwner* owner) { owner_ = owner; }
@@ -106,7 +106,7 @@ class Link final : public net::Connection::Handler {
   void OnClosed(net::Connection& connection, const Status& reason) override;
 
  private:
-  // A message of which some parts are still missing.
+  // A partly received message.
   struct Assembly {
     explicit Assembly(size_t bytes_max) : entries(bytes_max) {}
     std::optional<Message> message;
@@ -116,7 +116,7 @@ class Link final : public net::Connection::Handler {
     std::string payload;
   };
 
-  // Holds a ping or its answer while an injected fault delays it.
+  // A ping or pong that an injected fault delays.
   struct Probe {
     FrameType type = FrameType::kPing;
     std::string payload;
@@ -175,7 +175,7 @@ class Link final : public net::Connection::Handler {
   int64_t pinged_ms_ = 0;
   SendWindow window_;
   uint64_t written_ = 0;          // bytes given to the connection
-  uint64_t taken_by_socket_ = 0;  // of these, sent by the last tick
+  uint64_t taken_by_socket_ = 0;  // part of written_ that had been sent at the last tick
 };
 
 int64_t MonotonicMs();

@@ -62,7 +62,7 @@ bool LinkSecurity::Permits(bool dialed, bool encrypted) const {
 
 bool LinkSecurity::IsNode(const tls::Session& session) const {
   const std::vector<std::string> names = store_.current()->policy.node_names;
-  // Without names, the secret tells nodes from clients. The empty one is known to everybody.
+  // Without names, only the secret distinguishes nodes from clients, so it must not be empty.
   if (names.empty()) return std::ranges::none_of(options_.secrets, &std::string::empty);
   return std::ranges::any_of(names, [&](const std::string& name) { return session.PeerIs(name); });
 }

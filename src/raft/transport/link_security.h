@@ -1,5 +1,3 @@
-// Decides which connections between nodes need TLS, and which certificates belong to nodes.
-// The cluster's secret is checked afterwards (handshake.h), with or without TLS.
 #pragma once
 
 #include <cstdint>
@@ -14,7 +12,9 @@
 
 namespace kiwi::raft {
 
-// Only the transport's loop calls the methods, except Stop. All callbacks run on that loop.
+// Decides which connections need TLS, and which certificates belong to nodes. The cluster's secret
+// is checked afterwards (handshake.h), with or without TLS. All callbacks run on the transport's
+// loop, and only Stop may be called from another thread.
 class LinkSecurity {
  public:
   // The arguments must outlive the object.
@@ -23,7 +23,8 @@ class LinkSecurity {
   // Works like net::ConnectTcp. With TLS, the peer has proven that it is `host`.
   void Connect(const std::string& host, int port, int64_t timeout_ms,
                std::function<void(net::ConnectResult)> done);
-  // Takes ownership of an accepted descriptor. With TLS, the peer's certificate may be a node's.
+  // Takes ownership of an accepted descriptor. With TLS, succeeds only if the peer's certificate
+  // may belong to a node.
   void Accept(int fd, std::function<void(Result<net::Socket>)> done);
   // Returns false while Accept should not be called.
   bool has_room() const { return handshaker_.has_room(); }

@@ -8,17 +8,17 @@
 namespace kiwi::raft {
 namespace {
 
-// From here on a payload is worth a piece of its own instead of a copy.
+// Payloads of this size are referenced instead of copied.
 constexpr size_t kSliceBytes = 16 << 10;
 constexpr size_t kSlots = 4;
 constexpr size_t kKeptBytesMax = 1 << 20;
-// After a frame that compression did not make smaller, so many are sent as they are.
+// Frames sent uncompressed after one that did not compress.
 constexpr int kSkipIncompressible = 15;
-// term, index, type, length.
+// Term, index, type and length.
 constexpr size_t kHeadBytesMax = 3 * kMaxVarint64Bytes + 1;
 // An entry costs memory even when it is empty.
 constexpr size_t kEntryOverhead = 64;
-// So much of an announced payload is reserved at once; beyond it, memory follows what has come.
+// Reserved at once for an announced payload. Beyond this, memory grows with the received data.
 constexpr size_t kFreeRoom = 1 << 20;
 constexpr size_t kRoomPerByteHeld = 8;
 
@@ -70,7 +70,7 @@ const EntriesBody::FramePieces* EntriesBody::FrameAt(size_t i) {
   return i < frames_.size() ? &frames_[i] : nullptr;
 }
 
-// The next frame's payload; its first place is left for the header.
+// Takes the next frame's payload, and leaves the first piece empty for the header.
 EntriesBody::FramePieces EntriesBody::Cut() {
   FramePieces cut;
   cut.pieces.resize(1);
@@ -141,7 +141,7 @@ Status EntriesReader::Feed(std::string_view bytes) {
 }
 
 Status EntriesReader::TakeHead(std::string_view* bytes) {
-  // Adds as many bytes as a header can need to the rest of the previous frame.
+  // Complete the partial header from the previous frame, if there is one.
   const size_t held = head_.size();
   head_.append(bytes->substr(0, kHeadBytesMax));
   std::string_view in = held > 0 ? std::string_view(head_) : *bytes;
@@ -174,7 +174,7 @@ void AppendPiece(std::string_view piece, size_t whole, std::string* out) {
   const size_t needed = out->size() + piece.size();
   if (out->capacity() < needed) {
     size_t room = std::max({kFreeRoom, kRoomPerByteHeld * out->size(), needed});
-    if (room >= whole / 2) room = std::max(whole, needed);  // or the last step would copy it all
+    if (room >= whole / 2) room = std::max(whole, needed);  // Avoids a last, large copy.
     out->reserve(room);
   }
   out->append(piece);

@@ -1,5 +1,3 @@
-// The entries of an append message. They are encoded, cut into frames, checksummed and compressed
-// once for all peers. Large payloads are sent without copying.
 #pragma once
 
 #include <cstddef>
@@ -27,7 +25,8 @@ struct SharedBytes {
   std::string_view bytes;
 };
 
-// Used only by the transport's thread.
+// The entries of an append message. They are encoded, split into frames, checksummed and compressed
+// once for all peers. Large payloads are sent without copying. Transport's thread only.
 class EntriesBody {
  public:
   // `entries` must not be empty.
@@ -56,7 +55,7 @@ class EntriesBody {
   size_t raw_bytes_ = 0;
   std::deque<SharedBytes> rest_;     // not cut into frames yet
   std::vector<FramePieces> frames_;  // finished frames
-  int incompressible_ = 0;           // number of next frames not to compress
+  int incompressible_ = 0;  // frames to send uncompressed before trying again
 };
 
 // The most recent bodies. Small ones are kept for a while, so that all peers can use them. Large

@@ -1,4 +1,3 @@
-// A known node: its address, queues of messages for it, and attempts to connect.
 #pragma once
 
 #include <atomic>
@@ -14,14 +13,14 @@
 
 namespace kiwi::raft {
 
-// Attempts to open one of the two streams. Used only by the loop.
+// State of the attempts to open one of a peer's two streams. Used only by the loop.
 struct Dial {
   Link* link = nullptr;  // set once the connection exists
   bool connecting = false;
   bool elsewhere = false;  // using PeerAddress::other_host
   int64_t next_ms = 0;     // earliest time of the next attempt
   int64_t backoff_ms = 0;
-  int failures = 0;  // in a row
+  int failures = 0;  // consecutive
   bool stood_before = false;
   int64_t stands_since_ms = 0;
   std::string last_error;  // last logged error, to log it only once
@@ -42,7 +41,7 @@ class Peer {
     a.incarnation = address.incarnation;
     return a == address;
   }
-  // True if this is the log that the cluster expects.
+  // True if `log` is the incarnation that the cluster expects.
   bool Accepts(uint64_t log) const {
     const uint64_t known = incarnation.load(std::memory_order_acquire);
     return known == 0 || known == log;

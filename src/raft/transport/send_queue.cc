@@ -22,7 +22,7 @@ size_t BytesOf(const Message& message) {
 
 }  // namespace
 
-// Appends stay together: one that overtakes another would be refused by the receiver.
+// All appends share a lane, because the receiver would reject one that overtook another.
 Lane SendQueue::LaneOf(const Message& message) {
   return message.type == MessageType::kAppend || message.type == MessageType::kSnapshot
              ? Lane::kLow
@@ -139,8 +139,8 @@ size_t SendQueue::Pump(net::Connection& connection, size_t backlog, SendWindow* 
     }
   }
   size_t done_count = 0;
-  // By what is handed over, not by what the connection holds: one that is closing takes nothing,
-  // and would be fed for as long as somebody fills the queue.
+  // Count the bytes handed over, not those that the connection holds: a closing connection discards
+  // them, and the loop would run for as long as the queue is refilled.
   size_t handed = connection.unsent_bytes();
   while (handed < backlog) {
     const auto next = [&](Lane lane) { return Open(lane, *window) && Next(lane); };
@@ -194,7 +194,7 @@ SendQueue::Emitted SendQueue::EmitServiceFrame(Lane lane, Cursor& cursor,
   frame.flags =
       static_cast<uint8_t>((lane == Lane::kLow ? kFrameLow : 0) | (done ? 0 : kFrameMore));
   frame.payload = raw;
-  // One frame that does not get smaller tells about the rest.
+  // After one frame that does not compress, send the rest uncompressed.
   cursor.compress = cursor.compress && CompressPayload(raw, &packed_);
   if (cursor.compress) {
     frame.flags |= kFrameLz4;
@@ -218,7 +218,7 @@ void SendQueue::Sent(Lane lane, Cursor& cursor, size_t bytes, bool done) {
   cursor.bytes_left -= counted;
   if (done) cursor = {};
   MutexLock lock(mu_);
-  if (closed_) return;  // nothing is counted any more
+  if (closed_) return;  // Close has reset the counts.
   LaneState& state = lanes_[static_cast<size_t>(lane)];
   state.bytes -= counted;
   if (done) --state.count;

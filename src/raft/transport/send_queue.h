@@ -25,8 +25,7 @@ enum class Lane : uint8_t { kHigh = 0, kLow = 1 };
 struct SendQueueOptions {
   // Limits per lane. An empty lane accepts one item of any size.
   size_t bytes_max[2] = {64 << 20, 64 << 20};
-  // False: messages in the high lane (heartbeats, votes, answers that open the window) ignore the
-  // window.
+  // If false, the high lane (heartbeats, votes, answers that open the window) ignores the window.
   bool window_for_high = false;
   size_t count_max[2] = {1 << 20, 1 << 20};
   BodyOptions body;
@@ -38,8 +37,8 @@ class SendQueue {
   SendQueue(const SendQueueOptions& options, BodyCache* bodies)
       : options_(options), bodies_(bodies) {}
 
-  // --- any thread ---
-  // kBusy: a limit is exceeded. kNetwork: the connection is closed.
+  // --- For any thread ---
+  // Returns kBusy if a limit is exceeded, and kNetwork if the connection is closed.
   Status Push(Message message, const fault::LinkVerdict& verdict);
   Status Push(ServiceKind kind, std::string payload, const fault::LinkVerdict& verdict);
   Status Push(ServiceKind kind, std::shared_ptr<const std::string> payload,
@@ -47,8 +46,8 @@ class SendQueue {
   size_t unsent(Lane lane) const;  // bytes not given to the socket yet
   void Close();                    // drops all items and accepts no more
 
-  // --- the loop's thread ---
-  // Gives frames to the connection until it has `backlog` unsent bytes or the window is full.
+  // --- For the loop's thread ---
+  // Writes frames to the connection until it has `backlog` unsent bytes or the window is full.
   // Returns the number of completely sent messages.
   size_t Pump(net::Connection& connection, size_t backlog, SendWindow* window);
   bool HasFrames(const SendWindow& window);  // true if Pump would send something

@@ -1,6 +1,3 @@
-// Counts the uncompressed bytes that were sent but not processed by the peer yet. A small amount of
-// compressed data can expand a thousandfold on the peer, and a heartbeat has to wait behind all of
-// it. Used only by the loop.
 #pragma once
 
 #include <algorithm>
@@ -15,7 +12,8 @@ class SendWindow {
 
   bool Full() const { return sent_ - answered_ >= bytes_max_; }
   void Sent(size_t bytes) { sent_ += bytes; }
-  // Returns the total of sent bytes if it is time to ask the peer for its progress, otherwise 0.
+  // Returns the total of sent bytes if it is time to ask the peer for its progress, and otherwise
+  // 0.
   uint64_t TakeMark() {
     if (sent_ - marked_ < bytes_max_ / 4) return 0;
     return marked_ = sent_;

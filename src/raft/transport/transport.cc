@@ -36,7 +36,7 @@ TransportOptions Sane(TransportOptions o) {
   o.backoff_min_ms = std::max<int64_t>(1, o.backoff_min_ms);
   o.backoff_max_ms = std::max(o.backoff_min_ms, o.backoff_max_ms);
   o.socket_backlog_bytes = std::max(o.socket_backlog_bytes, o.frame_bytes);
-  if (o.secrets.empty()) o.secrets.emplace_back();  // known to everybody
+  if (o.secrets.empty()) o.secrets.emplace_back();  // The empty secret, which everyone knows.
   return o;
 }
 
@@ -62,7 +62,7 @@ int64_t PeerLinkStats::SilentMs() const {
   return last_contact_ms < 0 ? -1 : std::max<int64_t>(0, MonotonicMs() - last_contact_ms);
 }
 
-// --- Impl: what any thread calls ---
+// --- The table of peers, and sending (any thread) ---
 
 Transport::Impl::Impl(const TransportOptions& options, TransportHandler* handler)
     : options_(Sane(options)),
@@ -171,7 +171,8 @@ void Transport::Impl::Send(Message message) {
   const fault::LinkVerdict verdict =
       faults_.Evaluate(options_.self, to, MessageTypeName(message.type));
   const std::shared_ptr<SendQueue> queue = peer->queue(QueueUse::kMessages);
-  if (verdict.drop && queue != nullptr) return;  // lost on the way: the sender does not notice
+  // Simulates a loss that the sender does not notice.
+  if (verdict.drop && queue != nullptr) return;
   Status status;
   if (queue == nullptr) {
     status = Status(StatusCode::kNetwork, "not connected");

@@ -3,19 +3,18 @@
 //
 // A node opens two connections to each peer:
 // - The message stream carries its Raft messages to the peer, in one direction. It has a control
-//   lane (heartbeats, votes, answers) and a data lane (appends). Appends are cut into frames, so
-//   that control messages can be sent between the frames of a large append. Messages may be lost,
+//   lane (heartbeats, votes, responses) and a data lane (appends). Appends are split into frames,
+//   so that control messages can pass between the frames of a large append. Messages may be lost,
 //   but keep their order within a lane.
-// - The service stream carries the host's service messages, in two lanes of their own: requests to
-//   the peer, and its replies on the same connection. Nothing is lost or reordered while it is
-//   connected. When it breaks, both ends get one OnServiceDown, before anything from a later
-//   connection. The results of unfinished requests are then unknown, and nothing is sent again.
-// All others use connections of a third kind (calls.h).
+// - The service stream carries the host's requests to the peer, and the peer's replies, in two
+//   lanes of their own. Nothing is lost or reordered while it is connected. When it breaks, both
+//   ends get one OnServiceDown, before anything from a later connection. The results of unfinished
+//   requests are then unknown, and nothing is resent.
+// Non-members use a third kind of connection (calls.h).
 //
 // Every queue has a limit: beyond it, Send drops the message and reports the peer unreachable, and
-// SendService refuses. Data handed to the socket but not sent yet stay below socket_backlog_bytes,
-// and data that the peer has not processed yet below window_bytes. A heartbeat waits for no more
-// than that.
+// SendService fails. Unsent data in the socket stay below socket_backlog_bytes, and data that the
+// peer has not processed stay below window_bytes. That bounds the delay of a heartbeat.
 #pragma once
 
 #include <array>
@@ -43,7 +42,7 @@ struct PeerAddress {
   NodeId id = kNoNode;
   std::string host;  // a numeric address or a name
   int port = 0;
-  uint64_t incarnation = 0;  // id of its log; a node with another one is refused. 0: any
+  uint64_t incarnation = 0;  // id of its log; a node with another is refused. 0: any
   // Alternative address, tried in turn with the first one while the peer is unreachable. Port 0:
   // none.
   std::string other_host = {};
@@ -51,7 +50,7 @@ struct PeerAddress {
   bool operator==(const PeerAddress&) const = default;
 };
 
-// What a node tells about itself, once the other side has proven that it knows the secret.
+// A node's description of itself, sent once the other side has proven that it knows the secret.
 struct PeerIdentity {
   uint64_t cluster_id = 0;
   uint64_t generation = 0;
@@ -78,7 +77,7 @@ using ServiceKind = uint8_t;
 inline constexpr ServiceKind kServiceReply = 0x80;
 // Uses the low-priority lane for bulk data (snapshot chunks) instead of the command lane.
 inline constexpr ServiceKind kServiceBulk = 0x40;
-// A message can hold at least one entry of any size, or as many forwarded bytes, and its headers.
+// Enough for the largest entry, or as many forwarded bytes, plus headers.
 inline constexpr size_t kMessageBytesMax = kEntryBytesMax + (64 << 10);
 
 struct TransportOptions {
@@ -94,7 +93,7 @@ struct TransportOptions {
   int port = 0;                    // 0: any free port, see port()
 
   size_t frame_bytes = 256 << 10;  // of payload; 4 KiB to kFrameBytesMax
-  // compress entries of at least this size with LZ4; 0: never
+  // Entries of at least this size are compressed with LZ4; 0: never.
   size_t compress_min_bytes = 64 << 10;
   size_t max_message_bytes = kMessageBytesMax;  // longer incoming messages break the connection
   size_t socket_backlog_bytes = 512 << 10;
@@ -111,25 +110,25 @@ struct TransportOptions {
   int64_t connect_timeout_ms = 1000;
   int64_t handshake_timeout_ms = 3000;
   int64_t backoff_min_ms = 20;
-  int64_t backoff_max_ms = 1000;  // doubles in between, with a random quarter more or less
-  // failures in a row after which the breaker opens and only probes at backoff_max_ms
+  int64_t backoff_max_ms = 1000;  // The backoff doubles up to this, with 25 % jitter.
+  // Consecutive failures after which the breaker opens, and probes only every backoff_max_ms.
   int breaker_failures = 5;
   int64_t ping_interval_ms = 500;  // on an established connection
-  int64_t link_timeout_ms = 5000;  // a connection without any progress for this long is broken
-  // accepted connections at a time; unknown nodes give way to newer connections
+  int64_t link_timeout_ms = 5000;  // A connection without progress for this long is closed.
+  // Limit for accepted connections. Those of unknown nodes are evicted for newer ones.
   size_t incoming_max = 64;
   // Calls (calls.h) have at most this many connections in each direction, beside those of members.
   size_t call_links_max = 1024;
   int64_t call_idle_ms = 30'000;  // The caller closes a connection that is unused for this long.
   int64_t spin_us = 0;            // LoopOptions::spin_us
 
-  const tls::Store* tls = nullptr;      // It must outlive the transport. Null turns TLS off.
+  const tls::Store* tls = nullptr;  // Must outlive the transport; null turns TLS off.
   fault::LinkFaults* faults = nullptr;  // not owned; null: none
 };
 
 enum class ServiceEnd : uint8_t {
   kOurs,    // stream opened by this node: it is unknown which requests arrived
-  kTheirs,  // stream opened by the peer: replies to its requests are lost, and it knows
+  kTheirs,  // stream opened by the peer: its open requests get no replies
 };
 
 // Called on the transport's thread. Must not block. May call all functions of the transport except
@@ -138,8 +137,8 @@ class TransportHandler {
  public:
   virtual ~TransportHandler() = default;
   virtual void OnMessage(Message&& message) = 0;
-  // Messages to the peer were dropped, or one of the two message streams between it and this node
-  // broke. If it was the peer's, all that the peer sent on it was delivered before.
+  // Messages to the peer were dropped, or a message stream between the two nodes broke. If it was
+  // the peer's stream, everything received on it has been delivered.
   virtual void OnUnreachable(NodeId peer) = 0;
   virtual void OnService(NodeId from, ServiceKind kind, std::string&& payload) = 0;
   virtual void OnServiceDown(NodeId peer, ServiceEnd end) = 0;
@@ -148,8 +147,8 @@ class TransportHandler {
   // A peer refused this node because the cluster has removed it, or has replaced its disk. Called for each
   // refusal.
   virtual void OnToldRemoved(NodeId /*by*/) {}
-  // A node of this group has connected, or this node connected to it. It is refused afterwards if
-  // SetPeers does not name it, or names another log.
+  // A node of this cluster and generation has identified itself, in either direction. It is refused
+  // afterwards if SetPeers does not name it, or names another log.
   virtual void OnPeerIdentity(const PeerIdentity& /*peer*/) {}
 };
 
@@ -195,7 +194,7 @@ class Transport {
  public:
   // The handler must outlive the transport. It may be null if the transport only carries calls.
   Transport(const TransportOptions& options, TransportHandler* handler);
-  ~Transport();  // Stop()
+  ~Transport();  // Calls Stop.
   Transport(const Transport&) = delete;
   Transport& operator=(const Transport&) = delete;
 
@@ -205,13 +204,13 @@ class Transport {
   void Stop();
   int port() const;  // port that it listens on, after Start; 0: none
 
-  // --- any thread, before Start as well ---
-  // Only nodes that agree in both values connect as members. With cluster id 0, as initially, the transport only
-  // carries calls. A change closes the connections of all members.
+  // --- For any thread, also before Start ---
+  // Only nodes that agree on both values connect as members. With cluster id 0, the initial value,
+  // the transport carries only calls. A change closes the connections of all members.
   void SetGroup(uint64_t cluster_id, uint64_t generation);
-  // Sets all peers; this node itself is ignored. Connections to nodes that are missing or have
-  // another address are closed. Ids up to last_id that are missing belong to removed nodes, which
-  // are told so when they connect. `membership`: PeerIdentity::membership.
+  // Replaces the table of peers; this node itself is ignored. Closes connections to nodes that are
+  // missing or have a new address. Missing ids up to `last_id` belong to removed nodes, which are
+  // told so when they connect. For `membership`, see PeerIdentity.
   void SetPeers(const std::vector<PeerAddress>& peers, NodeId last_id = kNoNode,
                 LogIndex membership = 0);
 
@@ -225,7 +224,7 @@ class Transport {
   // Bytes in the kind's lane that were not handed to the socket yet, for pacing. 0 without a
   // stream.
   size_t service_unsent(NodeId to, ServiceKind kind) const;
-  // Returns the way to any node by its address.
+  // Returns the interface for calling any node by its address.
   Calls& calls();
 
   std::vector<PeerLinkStats> stats() const;  // ascending by id

@@ -1,5 +1,3 @@
-// Implementation of the transport: the table of peers, which all threads use, and the links, which
-// only the loop uses.
 #pragma once
 
 #include <array>
@@ -69,7 +67,7 @@ class Transport::Impl final : public LinkOwner {
   };
   struct Record {
     std::unique_ptr<Link> link;
-    // null: accepted and not identified yet
+    // Null for an accepted link that is not identified yet.
     std::shared_ptr<Peer> peer;
     DelayLine<Incoming> held;
   };
@@ -81,7 +79,7 @@ class Transport::Impl final : public LinkOwner {
   std::shared_ptr<SendQueue> ServiceQueue(NodeId to, ServiceKind kind) const;
   void Unreachable(NodeId id, Peer* peer);
 
-  // --- the loop's thread: transport_loop.cc ---
+  // --- the loop's thread: iterations, ticks and faults ---
   bool EndIteration();
   void AfterOutput();
   void Tick();
@@ -95,11 +93,11 @@ class Transport::Impl final : public LinkOwner {
   void HoldUp(Link& link, Incoming&& incoming, const fault::LinkVerdict& verdict);
   std::shared_ptr<SendQueue> MakeQueue(StreamKind stream);
 
-  // --- the loop's thread: transport_peers.cc ---
+  // --- the loop's thread: admission of peers ---
   Status CheckNotCopy(const PeerIdentity& peer) const;
   Status CheckMember(Link& link, const PeerIdentity& peer);
 
-  // --- the loop's thread: transport_links.cc ---
+  // --- the loop's thread: dialling and accepting ---
   void OnAccept(int fd);
   void AddAccepted(const net::Socket& socket);
   bool EvictOne();
@@ -132,7 +130,7 @@ class Transport::Impl final : public LinkOwner {
   mutable Mutex mu_;
   Group group_ KIWI_GUARDED_BY(mu_);
   std::map<NodeId, std::shared_ptr<Peer>> peers_ KIWI_GUARDED_BY(mu_);
-  // unknown nodes to which messages were sent, for OnUnreachable
+  // Unknown nodes to which messages were sent, for OnUnreachable.
   std::vector<NodeId> unknown_ KIWI_GUARDED_BY(mu_);
 
   // --- the loop's thread ---
@@ -152,7 +150,7 @@ class Transport::Impl final : public LinkOwner {
 
   // These come last, because their callbacks use the members above.
   net::Loop loop_;
-  net::Resolver resolver_;  // It posts to the loop, so it must be destroyed first.
+  net::Resolver resolver_;  // Posts to the loop, so it must be destroyed first.
   LinkSecurity security_;
   CallHub calls_{options_, &faults_, &loop_, &security_};
   std::unique_ptr<net::Listener> listener_;

@@ -1,4 +1,3 @@
-// Who is connected to whom: dialling, accepting, and what follows when a connection goes.
 #include <unistd.h>
 
 #include <algorithm>
@@ -38,7 +37,7 @@ void Count(const std::shared_ptr<Peer>& peer, LinkError error) {
 
 }  // namespace
 
-// --- dialling ---
+// --- Dialling ---
 
 void Transport::Impl::MaybeDial(const std::shared_ptr<Peer>& peer, StreamKind stream,
                                 int64_t now_ms) {
@@ -94,7 +93,7 @@ void Transport::Impl::BackOff(Dial& dial) {
       std::clamp(2 * dial.backoff_ms, options_.backoff_min_ms, options_.backoff_max_ms);
   const int64_t wait =
       dial.failures >= options_.breaker_failures ? options_.backoff_max_ms : dial.backoff_ms;
-  // A quarter up or down, so that nodes that lost each other together do not meet in step.
+  // Add 25 % jitter, so that nodes that lost their connections together do not retry in lockstep.
   const auto jitter = static_cast<int64_t>(random_.Below(static_cast<uint64_t>(wait / 2 + 1)));
   dial.next_ms = MonotonicMs() + wait - wait / 4 + jitter;
 }
@@ -118,7 +117,7 @@ void Transport::Impl::DialBroke(Peer& peer, StreamKind stream, LinkError error,
                                 const Status& reason) {
   Dial& dial = peer.dial(stream);
   const int64_t now_ms = MonotonicMs();
-  // One that breaks again and again is not dialled in a hurry.
+  // Reset the backoff only if the connection lasted, so that a flapping peer is dialled slowly.
   if (now_ms - dial.stands_since_ms > options_.backoff_max_ms) dial.backoff_ms = 0;
   BackOff(dial);
   KIWI_LOG(kWarn, "lost the connection to another node peer={} stream={} error={} reason=\"{}\"",
@@ -139,9 +138,9 @@ void Transport::Impl::UpdateBreaker(Peer& peer) {
   peer.breaker.store(state, std::memory_order_relaxed);
 }
 
-// --- accepting ---
+// --- Accepting ---
 
-// Strangers must not keep members out: a link that has shown no membership makes room for a new one.
+// Closes an unidentified link to make room, so that strangers cannot lock members out.
 bool Transport::Impl::EvictOne() {
   std::vector<Link*> links;
   for (auto& [key, record] : links_) {
@@ -208,7 +207,7 @@ void Transport::Impl::Refused(LinkError error, const std::string& line) {
   }
 }
 
-// --- up ---
+// --- Established links ---
 
 void Transport::Impl::OnEstablished(Link& link) {
   Record& record = RecordOf(link);
@@ -254,7 +253,7 @@ void Transport::Impl::EstablishAccepted(Record& record) {
   }
   accepted_[key] = &link;
   record.peer = FindPeer(link.peer());
-  if (record.peer == nullptr) {  // it left between its hello and now
+  if (record.peer == nullptr) {  // It was removed during the handshake.
     return link.Close(LinkError::kReset,
                       Status(StatusCode::kAborted, "the peer was removed from the cluster"));
   }
@@ -266,7 +265,7 @@ void Transport::Impl::EstablishAccepted(Record& record) {
   record.peer->SetQueue(QueueUse::kReplies, link.queue());
 }
 
-// --- down ---
+// --- Broken links ---
 
 void Transport::Impl::OnLinkDown(Link& link, LinkError error, const Status& reason) {
   Record& record = RecordOf(link);
@@ -315,7 +314,7 @@ void Transport::Impl::DownAccepted(Record& record, LinkError error, const Status
              "reason=\"{}\"",
              link.peer(), link.address(), StreamName(link.stream()), reason.message());
   }
-  // All that the peer sent on it has been delivered.
+  // Everything received on this link has been delivered.
   if (link.stream() == StreamKind::kMessages) return handler_->OnUnreachable(link.peer());
   if (record.peer != nullptr) {
     record.peer->DropQueue(QueueUse::kReplies, link.queue());

@@ -1,4 +1,3 @@
-// Work of the loop in each iteration and each tick: peers, queues, and messages delayed by faults.
 #include <algorithm>
 #include <utility>
 
@@ -25,7 +24,7 @@ bool Transport::Impl::EndIteration() {
   }
   calls_.Pump();
   TellUnreachable();
-  // A socket that takes all at once calls nobody back.
+  // A socket that accepts all output at once triggers no OnDrained, so check for more.
   loop_.AfterOutput([this] { AfterOutput(); });
   return false;
 }
@@ -110,14 +109,14 @@ void Transport::Impl::TellUnreachable() {
   for (const NodeId id : unknown) handler_->OnUnreachable(id);
 }
 
-// --- faults ---
+// --- Injected faults ---
 
 bool Transport::Impl::Cut(const Link& link) const {
   return link.stream() == StreamKind::kService && link.peer() != kNoNode &&
          faults_.Separated(options_.self, link.peer());
 }
 
-// A service stream carries requests one way and replies the other: half of it is of no use.
+// A service stream needs both directions, so even a one-way partition closes it.
 void Transport::Impl::EnforcePartitions() {
   for (auto& [key, record] : links_) {
     if (record.link->established() && Cut(*record.link)) {
@@ -125,7 +124,7 @@ void Transport::Impl::EnforcePartitions() {
                          Status(StatusCode::kNetwork, "cut by an injected fault"));
     }
   }
-  // The next attempt to connect finds out at once whether a partition has ended.
+  // Redial at once, in case a partition has ended.
   for (const auto& peer : loop_peers_) {
     for (Dial& dial : peer->dials) dial.next_ms = 0;
   }

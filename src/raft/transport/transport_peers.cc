@@ -1,5 +1,3 @@
-// Who may connect to this node: what the two sides of a new connection tell each other, and what
-// follows from it. All of it comes from nodes that know the secret.
 #include <string>
 #include <utility>
 
@@ -42,7 +40,8 @@ Status Transport::Impl::OnIntroduced(Link& link, const PeerIdentity& peer) {
   return CheckMember(link, peer);
 }
 
-// One disk cannot run at two addresses. A member that has moved gets in once its old links are down.
+// Refuses a second node with the same disk id at another address. A member that has moved is
+// accepted once its old links are down.
 Status Transport::Impl::CheckNotCopy(const PeerIdentity& peer) const {
   for (const auto& [link, record] : links_) {
     const PeerIdentity& running = link->identity();
@@ -59,8 +58,8 @@ Status Transport::Impl::CheckNotCopy(const PeerIdentity& peer) const {
 Status Transport::Impl::CheckMember(Link& link, const PeerIdentity& peer) {
   KIWI_RETURN_IF_ERROR(CheckNotCopy(peer));
   handler_->OnPeerIdentity(peer);
-  // One of the two has data of another life of the cluster, and no one can say which: neither
-  // believes the other what it says of members.
+  // The two nodes have data from different histories of the cluster, and neither can tell which is
+  // current. So neither trusts the other's view of the members.
   if (peer.knows != 0 && peer.knows != options_.incarnation) {
     return Deny(Named(peer.id) + " expects another log of node " + std::to_string(options_.self));
   }

@@ -59,7 +59,7 @@ BalancerAgent::BalancerAgent(const LocalShard& local, Collaborators collaborator
 
 Status BalancerAgent::Start() {
   if (local_.store->state()->sharded())
-    meter_.Refresh();  // The first report already names the host.
+    meter_.Refresh();  // So that the first report names the host.
   return thread_.Start("kiwi-vitals", kMeasurePeriodMs, [this] {
     if (local_.store->state()->sharded()) meter_.Refresh();
   });
@@ -89,7 +89,7 @@ Result<std::string> BalancerAgent::AnswerSpare(const std::string& /*request*/) {
   if (!refusal.empty()) return Encode(SpareState{.refusal = refusal});
   meter_.Refresh();
   SpareState state = {.vitals = vitals()};
-  state.vitals.fault.clear();  // It only says that the node is blank.
+  state.vitals.fault.clear();  // The fault only says that the node is blank.
   return Encode(state);
 }
 

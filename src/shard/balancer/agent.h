@@ -1,7 +1,9 @@
-// Does on each node what the balancer asks of it. A shard's leader carries out actions and lists the sizes of its
-// slots, and a blank node says whether it could be a spare.
+// The balancer's agent on each node. It measures the node's vitals. On a shard's leader it also
+// carries out actions and lists the sizes of the slots, and on a blank node it says whether the
+// node could be a spare.
 //
-// Plans rest on reports, which may be old. So the agent checks each action against the shard's real members.
+// Plans are based on reports, which may be stale. So the agent checks each action against the
+// shard's actual members.
 #pragma once
 
 #include <cstdint>
@@ -18,10 +20,10 @@
 
 namespace kiwi::shard {
 
-// The class is thread-safe.
+// Thread-safe.
 class BalancerAgent {
  public:
-  // The pointers must outlive the agent. Its thread calls the functions, which may wait.
+  // The pointers must outlive the agent. The functions run on its thread, and may block.
   struct Collaborators {
     commands::MembershipView* membership = nullptr;
     commands::MigrationView* migration = nullptr;
@@ -35,7 +37,7 @@ class BalancerAgent {
   Status Start();
   void Stop() { thread_.Stop(); }
 
-  // These methods never wait.
+  // These two never wait.
   Vitals vitals() const { return meter_.Read(); }
   // Returns this node's health score. While the first shard has no leader, it lacks the comparison with peers.
   int score() const KIWI_EXCLUDES(mu_);
@@ -51,7 +53,8 @@ class BalancerAgent {
   const Collaborators parts_;
   VitalsMeter meter_;
   mutable Mutex mu_;
-  // The balancer sends a score each second while it is below 100. It holds until this monotonic time.
+  // The balancer's score for this node, and its monotonic expiry. It is sent each second while it
+  // is below 100.
   int told_score_ KIWI_GUARDED_BY(mu_) = 100;
   int64_t told_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
   ServiceThread thread_;

@@ -12,7 +12,7 @@ namespace kiwi::shard {
 namespace {
 
 constexpr int64_t kBalancerTickMs = 250;
-constexpr int64_t kRoundMs = 1000;  // Rounds are more frequent if the rest is shorter.
+constexpr int64_t kRoundMs = 1000;  // or Policy::rest_ms, if that is shorter
 constexpr int64_t kQuestionMs = 2000;
 constexpr int64_t kOperatorMs = 10'000;
 constexpr int64_t kActionMs = 30'000;
@@ -68,7 +68,7 @@ std::vector<commands::ActionCount> Balancer::action_counts() const {
   return counts;
 }
 
-// --- rounds ---
+// --- Rounds ---
 
 void Balancer::Tick() {
   if (!Leads()) return;
@@ -112,7 +112,7 @@ Bus::Reply Balancer::InTenure(std::function<void(const Result<std::string>&)> ta
   };
 }
 
-// Asks the spares how they are, and tells nodes their scores for their metrics.
+// Polls the spares' states, and sends nodes their scores for their metrics.
 void Balancer::Poll(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards) {
   tenure_.polled_ms = snapshot.now_ms;
   const std::vector<Spare>& spares = snapshot.directory.spares;
@@ -136,7 +136,7 @@ void Balancer::Poll(const Snapshot& snapshot, const std::vector<ShardSurvey>& sh
 
 void Balancer::Balance(Snapshot* snapshot, const std::vector<ShardSurvey>& shards,
                        const Policy& policy) {
-  // Sizes are kept for a while, because data that must stay uneven make each round ask for them.
+  // Cache the sizes, or data that cannot be balanced would make every round fetch them.
   if (snapshot->now_ms - tenure_.sizes_ms > kSizesHoldMs) {
     tenure_.sizes.clear();
     tenure_.sizes_ms = snapshot->now_ms;
@@ -184,9 +184,9 @@ Status Balancer::FetchSizes(ShardId shard, Snapshot* snapshot) {
   return {};
 }
 
-// --- actions ---
+// --- Actions ---
 
-// An action on the directory goes to the shard's leader as well, which confirms the members.
+// Even an action on the directory goes to the shard's leader, which confirms the members.
 void Balancer::Begin(const Action& action) {
   KIWI_LOG(kInfo, "the balancer acts action={} description=\"{}\"", action.name(),
            action.description);
@@ -203,7 +203,7 @@ void Balancer::Finish(const Action& action, Status status) {
   const std::optional<DirectoryChange> change = DirectoryChangeOf(action);
   if (status.ok() && change) status = local_.LogDurably(*change);
   tenure_.history.Note(action, status.ok(), local_.NowMs());
-  // A migration that has begun counts when it ends.
+  // A migration that has begun is counted when it ends.
   if (!status.ok() || action.kind != ActionKind::kMigrate) Count(action, status);
 }
 
@@ -215,9 +215,9 @@ void Balancer::Count(const Action& action, const Status& status) {
            action.name(), action.description, status.message());
 }
 
-// --- requests of operators ---
+// --- Requests of operators ---
 
-// All questions may be repeated, so an unknown outcome is a reason to try again.
+// All questions are idempotent, so an unknown outcome becomes kBusy, which invites a retry.
 Result<commands::BalancerAnswer> Balancer::Ask(commands::BalancerQuestion question) {
   if (!local_.store->state()->sharded())
     return Status(StatusCode::kInvalidArgument, "this cluster has no shards");

@@ -1,5 +1,6 @@
-// Runs the planner (shard/plan/planner.h) on the first shard's leader, and has the agents carry out its actions,
-// one at a time. On all other nodes it only passes the questions of operators there.
+// Runs the planner (shard/plan/planner.h) on the first shard's leader, and has the agents carry out
+// its actions, one at a time. On all other nodes it only forwards operators' questions to that
+// leader.
 #pragma once
 
 #include <array>
@@ -18,10 +19,10 @@
 
 namespace kiwi::shard {
 
-// The class is thread-safe.
+// Thread-safe.
 class Balancer final : public commands::BalancerView {
  public:
-  // The balancer's thread calls these functions.
+  // Called on the balancer's thread.
   struct Sources {
     std::function<std::vector<ReceivedReport>()> reports;
     std::function<Policy()> policy;
@@ -33,30 +34,31 @@ class Balancer final : public commands::BalancerView {
   Status Start();
   void Stop() { thread_.Stop(); }
 
-  // Returns how many actions of each kind have ended while this node led the first shard. It never waits.
+  // Returns how many actions of each kind have ended while this node led the first shard. Never
+  // waits.
   std::vector<commands::ActionCount> action_counts() const;
   Result<commands::BalancerAnswer> Ask(commands::BalancerQuestion question) override;
 
  private:
-  // Holds what the balancer has learned while this node has led.
+  // What the balancer has learned in this node's current term as leader.
   struct Tenure {
     uint64_t term = 0;
     uint64_t first_index = 0;  // The directory is current once this entry is applied.
     History history;
     std::map<Address, SpareState> spares;
     std::map<ShardId, SlotSizes> sizes;
-    int64_t sizes_ms = 0;  // The sizes are newer than this time.
+    int64_t sizes_ms = 0;  // `sizes` were fetched after this time
     int64_t planned_ms = kLongAgoMs;
     int64_t polled_ms = kLongAgoMs;
     bool acting = false;
-    std::string obstacle;  // This one was logged last.
+    std::string obstacle;  // as last logged
   };
   struct Counts {
     std::atomic<uint64_t> succeeded{0};
     std::atomic<uint64_t> failed{0};
   };
 
-  // Only the balancer's thread calls the following methods.
+  // Balancer's thread only.
   void Tick();
   // Returns true if this node leads the first shard. Begins a new tenure in a new term.
   bool Leads();
@@ -79,7 +81,7 @@ class Balancer final : public commands::BalancerView {
 
   const LocalShard local_;
   const Sources sources_;
-  Tenure tenure_;  // Only the balancer's thread uses it.
+  Tenure tenure_;  // Balancer's thread only.
   std::array<Counts, std::size(kActionNames)> counts_;
   ServiceThread thread_;
 };

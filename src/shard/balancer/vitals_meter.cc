@@ -11,7 +11,7 @@ namespace kiwi::shard {
 namespace {
 
 constexpr int64_t kCaughtUpLagMs = 1000;
-// The time of the last syncs counts for this long on a node without writes.
+// On a node without writes, the last mean sync time stays valid for this long.
 constexpr int64_t kSyncMemoryNs = 10'000'000'000;
 
 }  // namespace
@@ -31,7 +31,8 @@ void VitalsMeter::Refresh() {
   const auto limit =
       static_cast<uint64_t>(local_.keyspace->Get(&keyspace::KeyspaceOptions::maxmemory));
   vitals.maxmemory = {limit, limit - std::min(limit, local_.keyspace->memory_bytes())};
-  // The planner counts all data of a cache as room, so a few keys with a time to live must not make one.
+  // The planner counts all data of a cache as free room, so a few keys with a TTL must not make
+  // this node a cache.
   vitals.evicts = EvictableShare(*local_.keyspace) >= 0.5;
   // Followers measure too, because they may lead before the next call.
   std::vector<uint64_t> slot_bytes;

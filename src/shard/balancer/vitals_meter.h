@@ -1,4 +1,3 @@
-// Measures this node's vitals, and the sizes of its slots.
 #pragma once
 
 #include <cstdint>
@@ -17,7 +16,8 @@ namespace kiwi::shard {
 // Returns what a leader knows about another member.
 FollowerVitals VitalsOfFollower(const commands::MemberReport& member);
 
-// Refresh does all work that may wait, so that a busy keyspace or a hanging disk delays no report.
+// Measures this node's vitals, and the sizes of its slots. Refresh does all work that may block, so
+// that a busy keyspace or a hung disk delays no report.
 class VitalsMeter {
  public:
   // `measure_machine` fills in the host, the zone, the load, the memory and the disk. `membership` must outlive
@@ -26,11 +26,11 @@ class VitalsMeter {
               std::function<Vitals()> measure_machine)
       : local_(local), membership_(*membership), measure_machine_(std::move(measure_machine)) {}
 
-  // Measures anew. Call this about once a second, always on the same thread.
+  // Takes a new measurement. Call about once a second, always on the same thread.
   void Refresh() KIWI_EXCLUDES(mu_);
 
-  // The following methods combine the last measurement with the present state of the shard. Any thread may
-  // call them, and they never wait.
+  // These two combine the last measurement with the shard's current state. They are thread-safe,
+  // and never wait.
   Vitals Read() const KIWI_EXCLUDES(mu_);
   SlotSizes ReadSizes() const KIWI_EXCLUDES(mu_);
 
@@ -40,7 +40,7 @@ class VitalsMeter {
   const LocalShard local_;
   commands::MembershipView& membership_;
   const std::function<Vitals()> measure_machine_;
-  // Only Refresh uses these. They hold the log's totals when it had last synced, and the mean before that.
+  // Used only by Refresh: the log's totals at its last observed sync, and the mean of that period.
   uint64_t syncs_ = 0;
   uint64_t syncs_ns_ = 0;
   int64_t synced_at_ns_ = 0;
@@ -48,7 +48,7 @@ class VitalsMeter {
 
   mutable Mutex mu_;
   Vitals measured_ KIWI_GUARDED_BY(mu_);
-  // It is empty until this node has measured as part of a shard.
+  // Empty until this node has measured as part of a shard.
   std::vector<uint64_t> slot_bytes_ KIWI_GUARDED_BY(mu_);
 };
 

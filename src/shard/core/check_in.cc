@@ -77,7 +77,7 @@ std::vector<Address> PlacesOfCopies(const Standing& subject, const Directory& di
   return places;
 }
 
-// A former member may run on without knowing that it was removed, but it does not lead.
+// A former member may keep running without knowing that it was removed, but it does not lead.
 identity::Condition JudgeCopies(const Standing& subject, const Directory& directory,
                                 std::span<const identity::Surveyed> nodes) {
   for (const identity::Surveyed& node : nodes) {

@@ -1,12 +1,14 @@
-// Keeps an older copy of a shard from serving. This file has the rules, without I/O.
+// The rules, without I/O, that keep an older copy of a shard from serving.
 //
-// A shard cannot tell from its own disks whether they were rolled back or copied. So a shard that starts cold checks in:
-// its leader presents its Standing to the leader of its witness, and serves once that has confirmed it. The witness has
-// logged the shard's generation, members, slots and version of the users. A node that serves vouches for the other
-// members of its group, so a group that keeps running needs no witness.
+// A shard cannot tell from its own disks whether they were rolled back or copied. So after a cold
+// start it checks in: its leader presents its Standing to the leader of another shard, its witness,
+// and serves once the witness has confirmed it. The witness has logged the shard's generation,
+// members, slots and version of the users. A serving node vouches for the other members of its
+// shard, so a shard that keeps running needs no witness.
 //
-// A running shard goes on checking in, with all others in turn while its witness is silent. Each of them also judges itself
-// by what it is shown. So whoever hears that it lacks something stops serving. Only `kiwi-ctl recover` ends that (generation.h).
+// A running shard keeps checking in, and asks all other shards in turn while its witness is silent.
+// Each shard that is asked also checks itself against the Standing that it receives. Any shard that
+// learns that it lacks something stops serving, until `kiwi-ctl recover` (generation.h).
 #pragma once
 
 #include <cstdint>
@@ -26,7 +28,7 @@ namespace kiwi::shard {
 // Returns shard 1 for any other shard, and the lowest other one for shard 1. Returns kNoShard if there is none.
 ShardId WitnessOf(ShardId id, const Directory& directory);
 
-// What a shard's leader says about its shard. It has applied all that the shard has committed.
+// A leader's statement about its shard, made after it has applied everything committed.
 struct Standing {
   uint64_t cluster_id = 0;
   ShardInfo shard;  // The entry that the directory should have.
@@ -45,7 +47,7 @@ struct Standing {
 
 // The content of identity::NodeView::shard.
 struct ShardView {
-  ShardState state;  // As far as the node has applied its log.
+  ShardState state;  // as applied on this node
   uint64_t users_version = 0;
   identity::Condition condition;  // kServing once the node has checked in, or needs no witness.
   uint64_t run = 0;
@@ -56,9 +58,10 @@ struct ShardView {
   }
 };
 
-// Judges `subject` by what another shard knows. The state is kServing if it is confirmed, kWaiting, kBehind or kBarred. A
-// cold `knower` may be an older copy, so it confirms only its own witness. `subject` must not be older than `knower`. A
-// witness logs UpdateShard before it confirms, and a confirmed shard takes newer users from it before it serves.
+// Judges `subject` by what another shard knows. Returns kServing if it is confirmed, and otherwise
+// kWaiting, kBehind or kBarred. A cold `knower` may itself be an older copy, so it confirms only
+// its own witness. `subject` must not be older than `knower`. A witness logs UpdateShard before it
+// confirms, and a confirmed shard takes newer users from it before it serves.
 identity::Condition Judge(const Standing& subject, const Standing& knower);
 
 // Returns why the node cannot be a spare, or an empty string.
@@ -66,8 +69,9 @@ std::string WhyNoSpare(const identity::NodeView& node);
 
 // Returns the addresses at which the witness must look for another copy of `subject`.
 std::vector<Address> PlacesOfCopies(const Standing& subject, const Directory& directory);
-// Returns kBarred if one of the nodes at these places belongs to another copy of `subject`, or else kServing. But a cold
-// `subject` gets kWaiting if a majority of its listed voters is silent, because these may be the original.
+// Returns kBarred if one of the nodes belongs to another copy of `subject`, and otherwise kServing.
+// A cold `subject` gets kWaiting if most of its listed voters are silent, because they may be the
+// original.
 identity::Condition JudgeCopies(const Standing& subject, const Directory& directory,
                                 std::span<const identity::Surveyed> nodes);
 

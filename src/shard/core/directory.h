@@ -1,6 +1,3 @@
-// The directory lists the shards of a cluster, their nodes and their slots. The first shard keeps it in
-// its log, and the others keep a copy in theirs. It only tells where to look: each shard's own state
-// decides which commands it runs (state.h).
 #pragma once
 
 #include <algorithm>
@@ -14,20 +11,20 @@
 
 namespace kiwi::shard {
 
-// Returns the number that follows `last` among a shard's migrations, the epochs, or the versions of the directory or the users.
-// It exceeds all numbers of earlier generations, even those that a recovery has lost.
+// Returns the next migration number, epoch, or version of the directory or the users. It exceeds
+// all numbers of earlier generations, even those that a recovery has lost.
 inline uint64_t NextNumber(uint64_t last, uint64_t generation) {
   const uint64_t recoveries = std::max<uint64_t>(identity::GenerationNumber(generation), 1) - 1;
   return std::max(last, recoveries * 1'000'000'000) + 1;
 }
 
 struct NodeInfo {
-  uint64_t id = 0;   // This is raft.node-id, which is unique only within a shard.
-  std::string name;  // These are the 40 hexadecimal digits of CLUSTER MYID.
+  uint64_t id = 0;  // raft.node-id; unique only within a shard
+  std::string name;  // 40 hexadecimal digits, as in CLUSTER MYID
   Address address;
   std::string client_host;
-  int client_port = 0;      // It is 0 if the node has no plain port.
-  int client_tls_port = 0;  // It is 0 if the node has no TLS port.
+  int client_port = 0;  // 0: no plain port
+  int client_tls_port = 0;  // 0: no TLS port
   bool voter = true;
 
   // Returns the port to which a client is sent, or 0. A TLS client is never sent to a plain port.
@@ -41,12 +38,12 @@ struct NodeInfo {
 
 struct ShardInfo {
   ShardId id = kNoShard;
-  std::string name;  // These are the 40 hexadecimal digits of CLUSTER MYSHARDID.
+  std::string name;  // 40 hexadecimal digits, as in CLUSTER MYSHARDID
   uint64_t generation = 0;
-  uint64_t membership_index = 0;  // The shard's log had these nodes at this index.
-  std::vector<NodeInfo> nodes;    // They ascend by id.
-  bool draining = false;          // The shard is to give up its slots.
-  uint64_t users_version = 0;     // The shard has had this version of the users.
+  uint64_t membership_index = 0;  // index in the shard's log at which it had `nodes`
+  std::vector<NodeInfo> nodes;  // sorted by id
+  bool draining = false;  // The shard must give up its slots.
+  uint64_t users_version = 0;  // a version that the shard has reached
 
   const NodeInfo* FindNode(uint64_t node_id) const {
     const auto node = std::ranges::find(nodes, node_id, &NodeInfo::id);
@@ -62,7 +59,7 @@ struct ShardInfo {
 // A spare is a blank node that may take the place of a member.
 struct Spare {
   Address address;
-  // The spare is reserved to replace this node of this shard. Both are 0 while it is free.
+  // The shard and node that the spare is reserved to replace. Both are 0 while it is free.
   ShardId shard = kNoShard;
   uint64_t replaces = 0;
 
@@ -71,17 +68,18 @@ struct Spare {
 };
 
 struct Directory {
-  uint64_t version = 0;  // The first shard raises it with each change.
+  uint64_t version = 0;  // raised by the first shard with each change
   ShardId last_id = kNoShard;
-  std::vector<ShardInfo> shards;  // They ascend by id.
-  // A copy may be ahead of its version, because shards learn of their own migrations first.
+  std::vector<ShardInfo> shards;  // sorted by id
+  // May be ahead of `version` in a copy, because shards learn of their own migrations first.
   SlotMap slots;
   bool balancing = true;  // The balancer carries out its plans.
   std::vector<Spare> spares;
 
-  // Adds or replaces the entry of a shard, but keeps whether it is draining.
+  // Adds or replaces the entry of a shard, but keeps its `draining` flag.
   void Put(ShardInfo shard);
-  // Becomes the higher version of the two, with the newer epochs and generations of both.
+  // Keeps the higher version of the two directories, with the newest epochs and generations of
+  // both.
   void Merge(Directory other);
   const ShardInfo* Find(ShardId id) const {
     const auto shard = std::ranges::find(shards, id, &ShardInfo::id);

@@ -72,10 +72,12 @@ Status ApplyChange(ShardState& state, const MergeDirectory& change) {
     return {StatusCode::kBusy, "this shard is behind"};
   }
   Directory& own = state.directory;
-  // Only a higher version replaces a copy that differs, as after an interrupted removal.
+  // Raise the version if a copy of the same version differs, as after an interrupted removal.
+  // Otherwise nothing would replace that copy.
   const bool outdates = state.id == kFirstShard && change.directory.version == own.version &&
                         change.directory.shards != own.shards;
-  // A target learns of the commit only by kActivate. Before the witness has it, a recovery of the source may undo it.
+  // A target must learn of the commit only through kActivate. Until the witness has the commit, a
+  // recovery of the source may undo it.
   SlotMap slots = own.slots;
   const SlotSet arriving = state.Arriving();
   for (const SlotMap::Run& run : change.directory.slots.runs()) {
@@ -107,8 +109,8 @@ Status ApplyChange(ShardState& state, const ForgetShard& change) {
   return {};
 }
 
-// A generation begins with its time, which outranks the recoveries that this shard knows nothing of. If a clock was wrong,
-// the gap still outranks migrations.
+// The generation number starts with a time, so as an epoch it outranks recoveries that this shard
+// does not know of. If a clock was wrong, the gap still outranks all migrations.
 Status ApplyChange(ShardState& state, const SettleSlots& /*change*/) {
   constexpr uint64_t kEpochGap = 1'000'000;
   if (!std::exchange(state.unsettled, false)) return {};
@@ -118,7 +120,7 @@ Status ApplyChange(ShardState& state, const SettleSlots& /*change*/) {
   return {};
 }
 
-// --- changes that only the first shard accepts ---
+// --- Changes that only the first shard accepts ---
 
 Status EditDirectory(ShardState& state, const ReserveShardId& change) {
   if (change.shard != state.directory.last_id + 1) return DirectoryHasChanged();

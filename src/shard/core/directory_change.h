@@ -1,12 +1,14 @@
-// The rules by which a shard's log changes the directory, or its copy of it. They are pure functions.
+// Pure functions by which a shard's log changes the directory, or its copy of it.
 //
-// Adding a shard takes two entries. The first shard reserves a number, founds a group of blank nodes under it, and
-// lists it. A shard that is not listed neither serves nor gets slots, so the steps may end anywhere, and be repeated.
+// Adding a shard takes two entries. The first shard reserves a number, founds a group of blank
+// nodes under it, and then lists it. An unlisted shard neither serves nor gets slots, so the steps
+// may be interrupted anywhere, and repeated.
 //
-// Removing a shard takes two entries. The shard forgets itself, which it does only while it has no slots and
-// no migrations. From then on it refuses imports. The first shard then unlists it, unless the directory has
-// changed meanwhile: a newer directory makes the shard accept imports again. If the shard is dead, all other
-// shards forget it instead, and so begin no migration to it.
+// Removing a shard takes two entries too. First the shard forgets itself, which it does only while
+// it has no slots and no migrations. From then on it refuses imports. The first shard then unlists
+// it, unless the directory has changed meanwhile, because a newer directory makes the shard accept
+// imports again. If the shard is dead, all other shards forget it instead, and so begin no
+// migration to it.
 #pragma once
 
 #include <cstdint>
@@ -20,31 +22,31 @@
 
 namespace kiwi::shard {
 
-// Gives a cluster its directory, in which it is the first shard, with all slots.
+// Creates the directory, with this cluster as the first shard and the owner of all slots.
 struct CreateDirectory {
   ShardInfo founder;
 
   static auto Fields(auto& c) { return std::tie(c.founder); }
 };
 
-// --- changes that any shard accepts ---
+// --- Changes that any shard accepts ---
 
-// Replaces the entry of a listed shard that has checked in, unless the entry is newer.
+// Replaces the entry of a listed shard that has checked in, unless the stored entry is newer.
 struct UpdateShard {
   ShardInfo entry;
 
   static auto Fields(auto& c) { return std::tie(c.entry); }
 };
 
-// Takes over the parts of another shard's directory that are newer. A shard that is behind refuses it, so that it
-// remains behind.
+// Adopts the newer parts of another shard's directory. A shard that is behind refuses it, so that
+// its loss stays detectable.
 struct MergeDirectory {
   Directory directory;
 
   static auto Fields(auto& c) { return std::tie(c.directory); }
 };
 
-// Takes over the first shard's directory, but without a shard that is being removed.
+// Adopts the first shard's directory, without a shard that is being removed.
 struct ForgetShard {
   ShardId shard = kNoShard;
   Directory directory;
@@ -57,9 +59,9 @@ struct SettleSlots {
   static auto Fields(auto&) { return std::tie(); }
 };
 
-// --- changes that only the first shard accepts ---
+// --- Changes that only the first shard accepts ---
 
-// Uses up the next number.
+// Reserves the next shard number.
 struct ReserveShardId {
   ShardId shard = kNoShard;
 
@@ -122,8 +124,8 @@ using DirectoryChange =
                  ListShard, UnlistShard, DrainShard, SwitchBalancer, ListSpare, UpdateSpare,
                  UnlistSpare, SettleSlots>;
 
-// Applies the change, which may be a repeated or late one. Returns kBusy if a later attempt may succeed, and
-// otherwise kInvalidArgument; the state is unchanged then.
+// Applies the change, which may be a repeated or late one. Returns kBusy if a later attempt may
+// succeed, and kInvalidArgument if none will. An error leaves the state unchanged.
 Status ApplyDirectoryChange(ShardState& state, const DirectoryChange& change);
 
 }  // namespace kiwi::shard

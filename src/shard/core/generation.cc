@@ -26,8 +26,8 @@ Status CheckAnswers(const GenerationStart& start, std::span<const ShardState> an
   return {};
 }
 
-// A ready import may be the only copy, because the source's log may hold a commit that nobody has applied. So only the
-// source ends it, at kInquire.
+// A ready import may be the only copy, because the source's log may hold a commit that no node has
+// applied. So only the source ends it, in response to kInquire.
 void EndImport(const ShardState& state, Migration& import) {
   if (state.owned.Overlaps(import.slots)) {
     import.phase = Phase::kSucceeded;
@@ -112,7 +112,7 @@ Result<GenerationStart> PlanGeneration(const raft::Membership& group,
 void BeginGeneration(ShardState& state, const GenerationStart& start) {
   state.id = start.id;
   const SlotSet overruled = OverruledSlots(state, start);
-  // Of equal epochs, the plan has the owner that shard 1 knows.
+  // For equal epochs the plan wins, because it has the owner that shard 1 knows.
   Directory own = std::exchange(state.directory, start.directory);
   state.directory.Merge(Without(std::move(own), overruled));
   state.owned = state.directory.slots.SlotsOf(state.id);
@@ -128,7 +128,8 @@ void BeginGeneration(ShardState& state, const GenerationStart& start) {
     if (!migration.ended()) EndImport(state, migration);
   }
   state.garbage = SlotSet::All() - state.owned - state.Arriving();
-  // Without a witness, nobody could object, and a shard that the data are too old to know would lose its slots.
+  // Settle only with a witness. Otherwise data that predate the other shards would take their
+  // slots, and no shard could object.
   state.unsettled =
       identity::GenerationNumber(state.generation()) > 1 && state.directory.shards.size() > 1;
 }

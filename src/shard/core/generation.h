@@ -1,16 +1,20 @@
-// Gives a shard its state when a generation begins, at its birth or in a recovery. This file has the rules, without I/O.
+// The rules, without I/O, that give a shard its state when a generation begins: at its founding or
+// in a recovery.
 //
-// The founding record has commands for this (commands::MakeGenerationCommand). They are applied after whatever the donor's
-// log or a restored file holds, which may be nothing. A recovery never changes who owns a slot: the newest epoch that
-// anybody knows decides, and a lost shard keeps its slots until it is recovered itself.
+// The founding record has commands for this (commands::MakeGenerationCommand). They are applied
+// after the contents of the donor's log or a restored file, if any. A recovery never changes who
+// owns a slot: the newest known epoch decides, and a lost shard keeps its slots until it is
+// recovered itself.
 //
-// Somebody who does not answer may know a migration that the new generation goes on without: a lost shard, an old disk or a
-// backup. So once the witness has confirmed a recovered shard, and before it serves, the shard gives its slots an epoch above
-// all earlier ones (SettleSlots). Whoever still claims one of them is then behind.
+// A lost shard, an old disk or a backup may know of a migration that the new generation lacks. So
+// once the witness has confirmed a recovered shard, and before it serves, the shard gives its slots
+// an epoch above all earlier ones (SettleSlots). Any shard that still claims one of them is then
+// behind.
 //
-// Users, functions and settings keep their newest version. `kiwi-ctl recover` reads it from the intact node with the highest
-// ShardView::users_version (identity::ReadShared), and the commands install it unless the data have a newer one. So old
-// passwords never come back. Only shard 1 accepts further commands that change users, and passes them on.
+// Users, functions and settings keep their newest version. `kiwi-ctl recover` reads it from the
+// intact node with the highest ShardView::users_version (identity::ReadShared), and the commands
+// install it unless the data have a newer one. So old passwords never come back. Only shard 1
+// accepts further changes of users, and passes them on.
 #pragma once
 
 #include <cstdint>
@@ -35,9 +39,9 @@ struct SharedCopy {
 
 struct GenerationStart {
   ShardId id = kNoShard;
-  Directory directory;             // The shard owns the slots that this gives it.
+  Directory directory;  // gives the shard its slots
   std::vector<Migration> dropped;  // Exports whose target has deleted its copy.
-  SharedCopy users;                // Not encoded: a command of their own installs them.
+  SharedCopy users;  // Not encoded; a separate command installs them.
 
   bool Valid() const { return id != kNoShard && directory.Find(kFirstShard) != nullptr; }
   static auto Fields(auto& s) { return std::tie(s.id, s.directory, s.dropped); }
@@ -48,15 +52,16 @@ std::string PublicName(const raft::Membership& group, raft::NodeId node = raft::
 // Returns the entry of a group in the directory, without its users_version.
 ShardInfo DescribeShard(const raft::Membership& group);
 
-// Returns the newest directory in the states, with the newest generations and epochs of all. It has no shards if no
-// state has any; a recovery then needs no command.
+// Returns the newest directory in the states, with the newest generations and epochs of all. If it
+// lists no shards, a recovery needs no command.
 Directory NewestDirectory(std::span<const ShardState> states);
 
-// Plans the start of `group`, the membership of a recovery's founding record. The caller adds the users. `answering` has
-// the states of the nodes of this shard and of shards with a leader, ordered by shard. `stored` has states that may be stale.
+// Plans the start of `group`, the membership of a recovery's founding record. The caller adds the
+// users. `answering` has the states of this shard's nodes and of shards with a leader, ordered by
+// shard. `stored` has states that may be stale.
 //
-// Shard 1 must answer, and to recover shard 1 all others must, unless they are named in `lost`. Returns
-// kInvalidArgument otherwise.
+// Returns kInvalidArgument unless shard 1 answers or, to recover shard 1, all other shards do.
+// Shards named in `lost` need not answer.
 Result<GenerationStart> PlanGeneration(const raft::Membership& group,
                                        std::span<const ShardState> answering,
                                        std::span<const ShardState> stored,

@@ -27,7 +27,8 @@ uint64_t HighestNumber(const std::vector<Migration>& list, ShardId source) {
   return highest;
 }
 
-// Forgets old migrations. The last one of each source stays, because its number tells which steps are late.
+// Forgets old migrations. The last one of each source stays, because its number identifies late
+// steps.
 void Trim(std::vector<Migration>& list) {
   for (size_t i = list.size() - std::min(list.size(), kEndedKept); i-- > 0;) {
     if (list[i].ended() && list[i].number < HighestNumber(list, list[i].source))
@@ -54,7 +55,7 @@ void Enter(Migration& migration, Phase phase, const Moment& moment) {
 
 bool IsUndecided(const Migration& migration) { return migration.phase <= Phase::kFrozen; }
 
-// --- the source ---
+// --- The source ---
 
 Status Enqueue(ShardState& state, Migration wanted, const Moment& moment) {
   if (wanted.target == state.id) return Refuse("Target node can not be in this shard.");
@@ -142,7 +143,7 @@ Status ApplyToExport(ShardState& state, const Step& step, const Moment& moment) 
   return {};
 }
 
-// --- the target ---
+// --- The target ---
 
 Status Begin(ShardState& state, const Migration& offered, const Moment& moment) {
   if (state.directory.Find(state.id) == nullptr) return Refuse("the target has been removed");
@@ -176,8 +177,9 @@ Status Activate(ShardState& state, Migration& migration, const Migration& commit
                 const Moment& moment) {
   if (migration.phase == Phase::kSucceeded) return {};
   if (migration.phase != Phase::kReady) return Refuse("the target has lost its copy of the slots");
-  // A key that a client has seen expire on the source must not come back here. A clock that is far behind was
-  // set meanwhile, and waiting for it would keep the slots down.
+  // Wait until this clock reaches the commit, so that a key that expired on the source does not
+  // reappear here. Do not wait for a clock that is far behind: it has been set, and the slots would
+  // stay down.
   constexpr int64_t kWaitMsMax = 1000;
   if (moment.unix_ms < committed.updated_unix_ms &&
       moment.unix_ms + kWaitMsMax > committed.updated_unix_ms)
@@ -200,7 +202,7 @@ void Drop(ShardState& state, Migration& migration, const std::string& error, con
 Status ApplyToUnknownImport(ShardState& state, const Step& step, const Moment& moment) {
   const bool is_new = step.migration.number > HighestNumber(state.imports, step.migration.source);
   if (step.kind == StepKind::kBegin && is_new) return Begin(state, step.migration, moment);
-  // The record refuses a kBegin that is still on its way.
+  // Record the failure, so that a delayed kBegin is refused.
   if (step.kind == StepKind::kDrop && is_new && !KIWI_SHARD_MUTANT(kLateBeginAccepted)) {
     Migration& migration = AddRecord(state.imports, step.migration, moment);
     migration.phase = Phase::kFailed;
@@ -240,7 +242,7 @@ Status ApplyToImport(ShardState& state, const Step& step, const Moment& moment) 
   }
 }
 
-// --- the witness ---
+// --- The witness ---
 
 Status Witness(ShardState& state, const Migration& committed) {
   SlotMap slots = state.directory.slots;

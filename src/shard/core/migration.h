@@ -1,22 +1,23 @@
-// Moves slots from a source shard to a target shard. This file has all rules, without I/O, threads or a clock.
+// The rules by which slots move from a source shard to a target shard, without I/O, threads or a
+// clock.
 //
-//   source                                   target
+//   source                                  target
 //   kQueued
-//   kCopying     -- kBegin -------------->   kCopying    stores the keys, hidden from clients
+//   kCopying     -- kBegin -------------->  kCopying    stores the keys, hidden from clients
 //                -- kChunk, kChunk, ... ->
-//   kFrozen      -- kChunk, ..., kReady ->   kReady      may no longer give up by itself
-//   kCommitted   -- kWitness --> the source's witness (check_in.h), which then notices if the source forgets the commit
-//                -- kActivate ----------->   kSucceeded  serves the slots
+//   kFrozen      -- kChunk, ..., kReady ->  kReady      may no longer give up by itself
+//   kCommitted   -- kWitness --> the source's witness (check_in.h)
+//                -- kActivate ----------->  kSucceeded  serves the slots
 //   kSucceeded
 //
-// The source's commit is the only decision. Until then the source can abort instead, and the first of the two
-// in its log counts:
+// The source's commit is the only decision; the witness notices if the source ever forgets it.
+// Until the commit the source can abort instead, and whichever comes first in its log counts:
 //
-//   kAborting    -- kDrop --------------->   kFailed     deletes its copy
+//   kAborting    -- kDrop --------------->  kFailed     deletes its copy
 //   kFailed
 //
-// Every step is a log command that checks the present phase, so repeated and late steps do nothing. A shard
-// acts on a step of the other one only after a majority has that step on its disks.
+// Every step is a log command that checks the current phase, so repeated and late steps do nothing.
+// A shard acts on a step of the other shard only after a majority has synced that step.
 #pragma once
 
 #include <cstdint>
@@ -39,15 +40,15 @@ enum class StepKind : uint8_t {
   kCommit = 4,
   kAbort = 5,
   kFinish = 6,   // The target has learned the outcome.
-  kCancel = 7,   // It aborts all undecided migrations.
-  kInquire = 8,  // A ready target asks for the outcome, in case either has lost a part of its log.
+  kCancel = 7,  // Aborts all undecided migrations.
+  kInquire = 8,  // A ready target asks for the outcome, in case either side has lost log.
   // These steps go into the target's log.
   kBegin = 16,
   kChunk = 17,
   kReady = 18,
   kActivate = 19,
   kDrop = 20,
-  kGiveUp = 21,  // The target ends a copy by itself.
+  kGiveUp = 21,  // The target abandons a copy by itself.
   // This step goes into the log of the source's witness.
   kWitness = 32,
 };
@@ -59,25 +60,26 @@ struct Step {
   // - `epoch` and `updated_unix_ms` tell kActivate about the commit;
   // - `error` gives the reason of kAbort, kDrop and kGiveUp, or says at kFinish that the target has refused.
   Migration migration;
-  // The target had acknowledged this many chunks when a kChunk or a kReady was sent.
+  // Chunks that the target had acknowledged when this kChunk or kReady was sent.
   uint64_t acknowledged = 0;
 
   static auto Fields(auto& s) { return std::tie(s.kind, s.migration, s.acknowledged); }
 };
 
-// Describes the place in the log at which a step is applied.
+// The place in the log at which a step is applied.
 struct Moment {
   uint64_t index = 0;
   int64_t unix_ms = 0;
-  uint64_t last_flush = 0;  // All keys were last deleted at this index.
+  uint64_t last_flush = 0;  // index at which all keys were last deleted
 };
 
-// Applies a step. Returns kBusy if it may succeed later, and kInvalidArgument if it never will. After an error
-// the caller must discard the state. The keys of a kChunk are to be stored only if IsNextChunk was true before.
+// Applies a step. Returns kBusy if it may succeed later, and kInvalidArgument if it never will.
+// After an error the caller must discard the state. Store the keys of a kChunk only if IsNextChunk
+// was true before.
 Status ApplyStep(ShardState& state, const Step& step, const Moment& moment);
 bool IsNextChunk(const ShardState& state, const Step& step);
 
-// Decides an export whose outcome the source has lost, by the slot map.
+// Infers from the slot map the outcome of an export whose record the source has lost.
 void InferOutcome(const SlotMap& slots, Migration& migration);
 
 // Returns the record of the migration in `list`, or null.
@@ -87,8 +89,9 @@ const Migration* CurrentExport(const ShardState& state);
 // Returns the import that has not ended, or null.
 const Migration* CurrentImport(const ShardState& state);
 
-// Tells the source's leader what to do next for one migration. The driver lives in that leader's memory. A
-// driver that finds a migration which it has not started aborts it, because only its starter knows the changed keys.
+// Tells the source's leader what to do next for one migration. The driver lives in that leader's
+// memory. It aborts a migration that it has not started, because only the starter knows which keys
+// have changed.
 class ExportDriver {
  public:
   enum class Verb : uint8_t {
@@ -113,12 +116,12 @@ class ExportDriver {
   Action NextUndecided(const Migration& migration) const;
   Action NextDecided(const Migration& migration) const;
 
-  size_t done_ = 0;  // This many actions from kStart to kCommit have succeeded.
+  size_t done_ = 0;  // successful actions, from kStart to kCommit
   uint64_t chunks_ = 0;
   std::string error_;
   bool synced_ = false;
   bool witnessed_ = false;
-  // It is set once the target knows the outcome. The text is its refusal, if any.
+  // Set once the target knows the outcome. Holds its refusal, if any.
   std::optional<std::string> answer_;
 };
 

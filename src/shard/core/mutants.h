@@ -29,7 +29,7 @@ enum class Mutant : uint8_t {
 #undef KIWI_SHARD_MUTANT_NAME
 };
 
-// The simulator has one thread.
+// Not atomic, because the simulator has one thread.
 inline Mutant active_mutant = Mutant::kNone;
 
 }  // namespace kiwi::shard

@@ -1,6 +1,14 @@
-// Each node reports to the first shard's leader once a second, and at once after a change. Reports keep the
-// directory up to date, tell who leads each shard, and give the balancer its facts. report_exchange.h has
-// the rules.
+// Reports between shards, and the rules for exchanging them, without I/O.
+//
+// Each node reports to the hub once a second, and at once after a change. It gets the hub's table
+// of leaders in return. Reports keep the directory up to date, tell who leads each shard, and give
+// the balancer its facts.
+//
+// The hub is the first shard's leader. While that does not answer, it is the leader of the lowest
+// shard that does, so nodes keep learning of new leaders and moved slots at the same cost.
+//
+// Two leaders exchange their directories only while the digests differ. The first shard's leader
+// sends its directory unasked, which also lets the others find it at new addresses.
 #pragma once
 
 #include <cstdint>
@@ -22,23 +30,23 @@ struct Space {
   static auto Fields(auto& s) { return std::tie(s.total_bytes, s.free_bytes); }
 };
 
-// A leader says this about each other member of its shard.
+// A leader's view of another member of its shard.
 struct FollowerVitals {
   uint64_t node = 0;
-  bool heard = false;  // The follower has answered within the last seconds.
+  bool heard = false;  // It has responded within the last seconds.
   bool caught_up = false;
-  uint64_t lag_ms = 0;  // This is the age of the oldest entry that it lacks.
+  uint64_t lag_ms = 0;  // age of the oldest entry that it lacks
 
   static auto Fields(auto& f) { return std::tie(f.node, f.heard, f.caught_up, f.lag_ms); }
 };
 
-// The facts from which a node's health is judged, and by which the data are balanced.
+// The facts by which a node's health is judged, and the data are balanced.
 struct Vitals {
-  std::string host;      // It names the machine.
-  std::string zone;      // It may be empty.
-  std::string fault;     // It says why the node accepts no writes, or is empty.
-  uint64_t sync_us = 0;  // This is the mean of the log's recent syncs, or 0 if there were none.
-  uint64_t load_percent = 0;  // This is the machine's load average for each core.
+  std::string host;  // identifies the machine
+  std::string zone;  // may be empty
+  std::string fault;  // why the node accepts no writes, or empty
+  uint64_t sync_us = 0;  // mean of the log's recent syncs, or 0 without any
+  uint64_t load_percent = 0;  // the machine's load average per core
   Space memory;
   Space disk;
   Space maxmemory;
@@ -58,13 +66,13 @@ struct Vitals {
 
 struct Report {
   ShardId shard = kNoShard;
-  bool serves = false;  // Others learn nothing from a node that has not checked in.
+  bool serves = false;  // Reports of a node that has not checked in are ignored.
   uint64_t node = 0;
   uint64_t term = 0;
-  uint64_t leader = 0;            // It is 0 if the node knows no leader of this term.
-  uint64_t directory_digest = 0;  // It covers the slots too, which can be ahead of the version.
-  uint64_t table_digest = 0;      // The reply leaves out a table that has this digest.
-  std::vector<uint64_t> failed;   // These members of the shard look failed to the node.
+  uint64_t leader = 0;  // 0 if the node knows no leader of this term
+  uint64_t directory_digest = 0;  // includes the slots, which may be ahead of the version
+  uint64_t table_digest = 0;  // The reply omits a table with this digest.
+  std::vector<uint64_t> failed;  // members of the shard that look failed to the node
   uint64_t keys = 0;
   uint64_t bytes = 0;
   bool migrating = false;
@@ -79,11 +87,11 @@ struct Report {
   }
 };
 
-// Sums up the last report of a shard's leader.
+// A summary of the last report of a shard's leader.
 struct ShardSummary {
   ShardId id = kNoShard;
   uint64_t term = 0;
-  uint64_t leader = 0;  // It is 0 if no leader has reported yet.
+  uint64_t leader = 0;  // 0 if no leader has reported yet
   bool ok = false;      // The leader has reported recently.
   std::vector<uint64_t> failed;
   bool migrating = false;
@@ -97,13 +105,13 @@ struct ShardSummary {
 
 struct ReportReply {
   uint64_t directory_digest = 0;
-  std::optional<Directory> directory;  // Only a leader gets it, and only if it may learn from it.
-  std::vector<ShardSummary> table;     // It is empty if the reporting node has the same table.
+  std::optional<Directory> directory;  // only for a leader that may learn from it
+  std::vector<ShardSummary> table;  // empty if the reporting node has the same table
 
   static auto Fields(auto& r) { return std::tie(r.directory_digest, r.directory, r.table); }
 };
 
-// The first shard's leader keeps the last report of each node in memory.
+// A node's last report, as the first shard's leader keeps it in memory.
 struct ReceivedReport {
   Report report;
   int64_t age_ms = 0;

@@ -8,8 +8,8 @@
 namespace kiwi::shard {
 namespace {
 
-// A node asks for the sizes of all shards once in so many milliseconds for each shard. So the traffic of a
-// node does not grow with the number of shards.
+// A node asks for the sizes of all shards at this interval times the number of shards, so that its
+// traffic does not grow with the cluster.
 constexpr int64_t kSizesPeriodMsPerShard = 100;
 
 ShardSummary SummaryOf(const Report& leader) {
@@ -136,11 +136,11 @@ void ReportExchange::OnAnnouncement(const Report& report, int64_t now_ms) {
 
 void ReportExchange::Learn(Report report, int64_t now_ms) {
   if (!report.serves) return;
-  // All unknown shards share one place, which bounds the map.
+  // All unknown shards share one key, which bounds the map.
   const ShardId sender = report.shard <= directory_.last_id ? report.shard : kNoShard;
   if (report.directory) {
     directories_[sender] = *std::exchange(report.directory, std::nullopt);
-    // A report that left before the change is logged would carry the old directory back.
+    // Delay the next report until the change is logged, or it would carry the old directory back.
     links_[sender].sent_ms = now_ms;
   }
   if (sender == kNoShard) return;

@@ -1,11 +1,3 @@
-// Decides which reports a node sends and what it learns from those of others. It does no I/O.
-//
-// Each node reports to the hub, and gets the hub's table of leaders in return. The hub is the first shard's
-// leader. While that does not answer, it is the leader of the lowest shard that does, so the nodes go on
-// learning of new leaders and moved slots at the same cost.
-//
-// Two leaders send each other their directories only while the digests differ. The first shard's leader does
-// not wait to be asked, which also lets the others find it at new addresses.
 #pragma once
 
 #include <cstdint>
@@ -24,16 +16,17 @@ namespace kiwi::shard {
 
 inline constexpr int64_t kReportPeriodMs = 1000;
 
-// Times are monotonic. The class is not thread-safe.
+// Decides which reports a node sends, and what it learns from those of others. Not thread-safe.
+// Times are monotonic.
 class ReportExchange {
  public:
   struct Outgoing {
-    ShardId to = kNoShard;  // The report goes to this shard's leader.
+    ShardId to = kNoShard;  // whose leader gets the report
     Report report;
   };
 
-  // Sets what this node knows of itself. On a leader, a majority must have `directory` on its disks.
-  // Call this first, after changes, and once in each period.
+  // Sets this node's own facts. On a leader, a majority must have synced `directory`. Call first,
+  // after changes, and once in each period.
   void SetOwn(Report own, const Directory& directory, int64_t now_ms);
 
   // Returns the reports to send now. Call OnReply once for each of them.
@@ -47,7 +40,7 @@ class ReportExchange {
   std::optional<Report> TakeAnnouncement();
   void OnAnnouncement(const Report& report, int64_t now_ms);
 
-  // Returns the changes that this leader should log. One that gets lost comes up again.
+  // Returns the changes that this leader should log. A change that is lost comes up again.
   std::vector<DirectoryChange> TakeChanges();
   bool has_changes() const { return !directories_.empty(); }
 
@@ -63,7 +56,7 @@ class ReportExchange {
     bool busy = false;    // A report awaits its reply.
     bool answers = true;  // The last report got a reply.
     int64_t sent_ms = 0;
-    uint64_t digest = 0;  // The other leader has the directory with this digest.
+    uint64_t digest = 0;  // of the other leader's directory
   };
   struct Kept {
     Report report;

@@ -11,16 +11,16 @@
 
 namespace kiwi::shard {
 
-// The directory numbers the shards from 1 on, and never uses a number again.
+// Shards are numbered from 1, and numbers are never reused.
 using ShardId = uint32_t;
 inline constexpr ShardId kNoShard = 0;
-inline constexpr ShardId kFirstShard = 1;  // It keeps the directory, and cannot be removed.
+inline constexpr ShardId kFirstShard = 1;  // Keeps the directory, and cannot be removed.
 
 inline std::string ShardName(ShardId id) { return "shard " + std::to_string(id); }
 
 struct SlotRange {
   uint16_t first = 0;
-  uint16_t last = 0;  // The range includes it.
+  uint16_t last = 0;  // inclusive
 
   bool Valid() const { return first <= last && last < kSlotCount; }
   static auto Fields(auto& r) { return std::tie(r.first, r.last); }
@@ -61,8 +61,8 @@ class SlotSet {
   std::vector<SlotRange> ranges_;
 };
 
-// Each slot has an owner and an epoch. Only a slot's owner raises its epoch, when it gives the slot away or
-// has been recovered. So of two statements about a slot, the one with the higher epoch is the newer one.
+// Each slot has an owner and an epoch. Only a slot's owner raises its epoch, when it gives the slot
+// away or has been recovered. So the higher epoch always names the newer owner.
 class SlotMap {
  public:
   struct Run {
@@ -83,7 +83,7 @@ class SlotMap {
 
   // Gives `owner` those of `slots` whose epoch is lower than `epoch`.
   void Assign(const SlotSet& slots, ShardId owner, uint64_t epoch);
-  // Takes over all statements of `other` that are newer.
+  // Adopts the owners of all slots that have a higher epoch in `other`.
   void Merge(const SlotMap& other);
 
   bool Valid() const;

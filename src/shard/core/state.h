@@ -1,4 +1,8 @@
-// The replicated state of one shard. It changes only through the shard's log.
+// The replicated state of one shard, which changes only through the shard's log.
+//
+// It includes the directory, which lists the shards of the cluster, their nodes and their slots.
+// The first shard keeps the original, and the others keep copies. The directory only tells where to
+// look: each shard's own state decides which commands it runs.
 #pragma once
 
 #include <cstdint>
@@ -26,17 +30,17 @@ enum class Phase : uint8_t {
 // The source and the target of a migration each keep this record of it.
 struct Migration {
   ShardId source = kNoShard;
-  uint64_t number = 0;  // It rises with each migration of the source.
+  uint64_t number = 0;  // increases with each migration of the source
   ShardId target = kNoShard;
   SlotSet slots;
   Phase phase = Phase::kQueued;
-  uint64_t epoch = 0;           // The commit gives the slots this epoch.
-  uint64_t chunks = 0;          // The target has applied so many chunks.
-  uint64_t begun_index = 0;     // The record was made at this index of this shard's log.
-  int64_t created_unix_ms = 0;  // Both times follow this shard's clock.
+  uint64_t epoch = 0;  // the slots' epoch after the commit
+  uint64_t chunks = 0;  // applied by the target
+  uint64_t begun_index = 0;  // index in this shard's log that created the record
+  int64_t created_unix_ms = 0;  // by this shard's clock, like the next field
   int64_t updated_unix_ms = 0;
-  std::string error;       // It says why the migration was aborted.
-  bool cancelled = false;  // An operator has aborted it.
+  std::string error;  // why the migration was aborted
+  bool cancelled = false;  // aborted by an operator
 
   bool ended() const { return phase >= Phase::kSucceeded; }
   static auto Fields(auto& m) {
@@ -47,11 +51,11 @@ struct Migration {
 };
 
 struct ShardState {
-  ShardId id = kNoShard;  // It is kNoShard in a cluster without shards.
+  ShardId id = kNoShard;  // kNoShard in a cluster without shards
   Directory directory;
   SlotSet owned;
-  SlotSet garbage;  // These slots are not owned, and their keys are being deleted.
-  // Both lists ascend by age, and keep some migrations that have ended.
+  SlotSet garbage;  // unowned slots whose keys are being deleted
+  // Oldest first. Both lists keep some migrations that have ended.
   std::vector<Migration> exports;
   std::vector<Migration> imports;
   bool unsettled = false;  // The owned slots still have their epochs from before a recovery.

@@ -1,4 +1,3 @@
-// Remembers who leads each shard, and since when the leader has been silent.
 #pragma once
 
 #include <cstdint>
@@ -11,16 +10,17 @@
 
 namespace kiwi::shard {
 
-// A shard counts as failed if nothing was heard of its leader for so long.
+// A shard counts as failed once its leader has been silent for this long.
 inline constexpr int64_t kLeaderSilenceMs = 4000;
 
-// Times are monotonic. The class is not thread-safe.
+// Remembers who leads each shard, and when that leader was last heard. Not thread-safe. Times are
+// monotonic.
 class SummaryTable {
  public:
-  // Takes over a summary, unless a later term is known. An earlier term counts again once the later one's
-  // leader is silent, because the terms of a restored shard go back.
+  // Stores a summary, unless a later term is known. An earlier term counts again once the later
+  // one's leader is silent, because the terms of a restored shard go back.
   void Note(const ShardSummary& summary, int64_t now_ms);
-  // Notes that all leaders that count as alive still are.
+  // Renews the last-heard time of all leaders that count as alive.
   void Confirm(int64_t now_ms);
 
   // Returns a summary without a leader for an unknown shard.

@@ -29,7 +29,7 @@ constexpr int64_t kListenForShardsMs = 2 * kCheckInPeriodMs;
 // The reply to Method::kCheckIn.
 struct Testimony {
   Condition verdict;
-  SharedCopy users;  // Shard 1 adds them for a confirmed shard that lacks them.
+  SharedCopy users;  // from shard 1, for a confirmed shard that lacks them
 
   static auto Fields(auto& t) { return std::tie(t.verdict, t.users); }
 };
@@ -69,7 +69,8 @@ CheckInService::CheckInService(const LocalShard& local, Host host)
   });
 }
 
-// Only the applied log shows whether shard 1 has a witness. The only voter has applied its log by now.
+// Only the applied log shows whether shard 1 has a witness. A sole voter has applied its log by
+// now.
 Status CheckInService::Start(bool bootstrap) {
   bootstrap_ = bootstrap;
   KIWI_RETURN_IF_ERROR(CheckBootstrap(bootstrap_, HasWitness()));
@@ -93,7 +94,7 @@ ShardView CheckInService::View() const {
 
 Status CheckInService::Waive() {
   KIWI_ASSIGN_OR_RETURN(const Standing own, Present());
-  // A waiver does without a confirmation, but overrules no shard that knows better.
+  // A waiver replaces the confirmation, but does not overrule a shard that objects.
   for (const ShardInfo& other : own.state.directory.shards)
     (void)Ask(own, other.id, kCheckInPeriodMs);
   const Condition before = condition();
@@ -124,7 +125,8 @@ bool CheckInService::HasWitness() const {
   return WitnessOf(local_.self->group().shard, local_.store->state()->directory) != kNoShard;
 }
 
-// Disks from before the second shard name no witness. A group in its first term has no earlier life.
+// Disks from before the second shard name no witness, so wait a while for other shards to call. A
+// group in its first term cannot have been rolled back.
 bool CheckInService::MayHaveForgottenShards() const {
   return !bootstrap_ && local_.self->leadership().term > 1 &&
          local_.NowMs() - started_ms_ < kListenForShardsMs;
@@ -147,7 +149,7 @@ Result<Standing> CheckInService::Present() {
                   !local_.serves()};
 }
 
-// --- the shard that checks in ---
+// --- The shard that checks in ---
 
 void CheckInService::CheckInIfDue() {
   const State state = condition().state;
@@ -161,12 +163,12 @@ void CheckInService::CheckInIfDue() {
     return;
   }
   presented_ms_ = local_.NowMs();
-  (void)CheckIn();  // It is repeated.
+  (void)CheckIn();  // A later tick retries.
 }
 
 Status CheckInService::CheckIn() {
   KIWI_ASSIGN_OR_RETURN(const Standing own, Present());
-  // The witness logs the entry and the slots, so a power cut must not take them back.
+  // The witness logs the entry and the slots, so they must survive a power failure here.
   if (own.state.sharded() && (presented_ != own.shard || slots_ != own.state.directory.slots))
     KIWI_RETURN_IF_ERROR(local_.SyncChanges());
   presented_ = own.shard;
@@ -182,7 +184,8 @@ Status CheckInService::CheckIn() {
           fmt::format("its witness, shard {}, has not confirmed that this shard is up to date ({})",
                       witness, status.message()),
           identity::Advice::kRecover});
-  // Meanwhile each shard in turn may object, also this one, which then looks for copies of itself.
+  // Meanwhile, let each shard in turn object. That includes this one, which then looks for copies
+  // of itself.
   const std::vector<ShardInfo>& shards = own.state.directory.shards;
   if (const ShardId other = shards.empty() ? witness : shards[turn_++ % shards.size()].id;
       other != witness)
@@ -196,7 +199,7 @@ Status CheckInService::Ask(const Standing& own, ShardId other, int64_t timeout_m
                             other, Method::kCheckIn, Encode(own), timeout_ms)));
   if (testimony.verdict.state < State::kBehind && !own.HasWitness(other)) return {};
   if (testimony.verdict.state == State::kBehind) {
-    // The witness may know of something that the shard has done since.
+    // Ignore the verdict if the shard has changed since: the witness may have seen the newer state.
     KIWI_ASSIGN_OR_RETURN(const Standing now, Present());
     if (now != own) return {};
   }
@@ -209,7 +212,7 @@ Status CheckInService::Ask(const Standing& own, ShardId other, int64_t timeout_m
   return {};
 }
 
-// --- the members of its group ---
+// --- The other members of the shard ---
 
 void CheckInService::Watch() {
   if (local_.store->state()->sharded()) host_.on_sharded();
@@ -218,14 +221,15 @@ void CheckInService::Watch() {
     host_.bar({{.cluster_id = group.cluster_id, .shard = group.shard, .generation = successor}});
   }
   if (const Status status = CheckBootstrap(bootstrap_, HasWitness()); !status.ok()) {
-    local_.node->driver().Retire();  // As the leader, it would stop its whole shard.
+    local_.node->driver().Retire();  // As leader, it would stop its whole shard.
     return Settle({State::kBarred, std::string(status.message())});
   }
   AskGroup();
 }
 
-// A follower takes the condition of its leader. A leader that waits takes that of a follower that serves, and that has
-// accepted its log. A leader without cluster mode refuses the call; then only the applied log shows that there are no shards.
+// A follower adopts its leader's condition. A waiting leader adopts that of a serving follower that
+// has accepted its log. A leader without cluster mode refuses the call; then only the applied log
+// shows that there are no shards.
 void CheckInService::AskGroup() {
   const bool waits = condition().state == State::kWaiting;
   if (!waits && (local_.node->is_leader() || !HasWitness())) return;
@@ -255,7 +259,7 @@ void CheckInService::AskGroup() {
   }
 }
 
-// --- the witness ---
+// --- The witness ---
 
 Result<std::string> CheckInService::Testify(const std::string& request) {
   KIWI_ASSIGN_OR_RETURN(const Standing subject, DecodeMessage<Standing>(request));
@@ -265,7 +269,7 @@ Result<std::string> CheckInService::Testify(const std::string& request) {
   if (const Condition now = condition(); now.state >= State::kBehind)
     return Status(StatusCode::kBusy, "it is " + std::string(NameOf(now.state)) + " itself");
 
-  // A copy may be behind too, but recovering it would end the original.
+  // Look for copies first. A copy may be behind too, but recovering it would end the original.
   const std::vector<Address> places = PlacesOfCopies(subject, own.state.directory);
   const Condition of_copies =
       JudgeCopies(subject, own.state.directory, identity::Survey(*local_.nodes, places));

@@ -56,7 +56,8 @@ Status CheckReachable(const raft::Membership& group, const raft::Membership& fir
   return {};
 }
 
-// Returns the shard that an earlier request has made of the nodes, or nullopt if none of them belongs to one.
+// Returns the shard that an earlier request has founded on these nodes, or nullopt if none of them
+// belongs to one.
 Result<std::optional<ShardInfo>> FindShardOf(std::span<const identity::Surveyed> nodes,
                                              const raft::Membership& first,
                                              const Directory& directory) {
@@ -127,16 +128,17 @@ Result<ShardId> DirectoryService::Order(const commands::ShardOrder& order) {
   return DecodeMessage<ShardId>(reply);
 }
 
-// The first shard raises the version with each change, which must not hide that it is behind.
+// The first shard logs nothing until it serves: each change raises its version, which could hide
+// that it is behind.
 void DirectoryService::LogReportedChanges() {
   for (const DirectoryChange& change : reporter_.TakeChanges()) {
     if (!local_.node->is_leader() || (local_.store->state()->id == kFirstShard && !local_.serves()))
       return;
-    (void)local_.LogIfNew(change);  // A change that gets lost is reported again.
+    (void)local_.LogIfNew(change);  // A lost change is reported again.
   }
 }
 
-// --- requests of other nodes ---
+// --- Requests of other nodes ---
 
 Result<std::string> DirectoryService::Forget(const std::string& request) {
   KIWI_ASSIGN_OR_RETURN(const ForgetShard change, DecodeMessage<ForgetShard>(request));
@@ -156,7 +158,7 @@ Result<std::string> DirectoryService::Administer(const std::string& request) {
   return Encode(id);
 }
 
-// --- requests of operators ---
+// --- Requests of operators ---
 
 Result<ShardId> DirectoryService::Serve(const DirectoryChange& change, const Actor& actor) {
   KIWI_RETURN_IF_ERROR(local_.LogDurably(change, actor));
@@ -181,7 +183,8 @@ Status DirectoryService::Prepare(bool grows, const Actor& actor) {
   return local_.LogDurably(CreateDirectory{DescribeShard(group)}, actor);
 }
 
-// The shard's members will know the spare by the address that it announces, and the planner looks for it there.
+// Lists the spare under the address that it announces, because the shard's members and the planner
+// will know it by that.
 Result<ShardId> DirectoryService::Serve(const ListSpare& order, const Actor& actor) {
   const identity::Surveyed node = identity::Survey(*local_.nodes, {&order.address, 1}).front();
   const std::string refusal = node.view ? WhyNoSpare(*node.view) : node.error;

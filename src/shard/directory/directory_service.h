@@ -13,7 +13,7 @@
 
 namespace kiwi::shard {
 
-// The class is thread-safe.
+// Thread-safe.
 class DirectoryService final : public commands::ShardsView {
  public:
   // Create the service before the server starts. `cluster` must outlive it.
@@ -32,7 +32,7 @@ class DirectoryService final : public commands::ShardsView {
  private:
   void LogReportedChanges();
 
-  // These answer other nodes.
+  // Handlers for requests of other nodes.
   Result<std::string> Forget(const std::string& request);
   Result<std::string> Administer(const std::string& request);
 
@@ -41,14 +41,15 @@ class DirectoryService final : public commands::ShardsView {
   Result<ShardId> Serve(const commands::RemoveShard& order, const Actor& actor);
   Result<ShardId> Serve(const ListSpare& order, const Actor& actor);
   Result<ShardId> Serve(const DirectoryChange& change, const Actor& actor);
-  // Creates the directory unless it exists. With `grows`, the members must be fit for a second shard.
+  // Creates the directory unless it exists. With `grows`, also checks that the members' options
+  // allow a second shard.
   Status Prepare(bool grows, const Actor& actor);
   Result<raft::Membership> Found(std::span<const identity::Surveyed> nodes, const Actor& actor);
   Status AskToForget(ShardId asked, const ForgetShard& change);
 
   const LocalShard local_;
   Reporter reporter_;
-  ServiceThread thread_;  // Logs the changes of the directory one after the other.
+  ServiceThread thread_;  // Serialises the changes of the directory.
 };
 
 }  // namespace kiwi::shard

@@ -81,7 +81,7 @@ void Reporter::Tick() {
 void Reporter::RefreshOwn(std::shared_ptr<const ShardState> state) {
   const raft::NodeStatus status = local_.node->GetStatus();
   if (status.leader == status.id) {
-    // Other shards act on a leader's directory, so a power cut must not take it back.
+    // Other shards act on a leader's directory, so it must survive a power failure.
     if ((synced_ != nullptr && synced_->directory == state->directory) ||
         local_.waiter->AwaitSynced(kReportTimeoutMs).ok()) {
       synced_ = state;

@@ -1,5 +1,3 @@
-// Runs this node's ReportExchange: collects the node's facts, carries the reports, and tells the router
-// who leads.
 #pragma once
 
 #include <array>
@@ -22,7 +20,8 @@
 
 namespace kiwi::shard {
 
-// The class is thread-safe.
+// Runs this node's ReportExchange: collects the node's facts, sends and receives the reports, and
+// tells the router who leads. Thread-safe.
 class Reporter {
  public:
   // `cluster` must outlive the reporter. `on_changes` is called on the reporter's thread when TakeChanges has
@@ -30,8 +29,8 @@ class Reporter {
   Reporter(const LocalShard& local, commands::ClusterView* cluster,
            std::function<void()> on_changes);
 
-  // Sets the source of the vitals in this node's reports. It is called about twice a second on the reporter's
-  // thread, and must not wait. Call this before Start.
+  // Sets the source of the vitals in this node's reports. `vitals` runs about twice a second on the
+  // reporter's thread, and must not block. Call before Start.
   void SetVitals(std::function<Vitals()> vitals) { vitals_ = std::move(vitals); }
   Status Start();
   void Stop() { thread_.Stop(); }
@@ -41,8 +40,8 @@ class Reporter {
   // Returns the last report of each listed node, this one included, that has reported in this leader's term.
   // A new leader of the first shard has all of them after a few periods. A follower has none.
   std::vector<ReceivedReport> Reports() const KIWI_EXCLUDES(mu_);
-  // Returns the time since the first shard's leader last answered a report, or else since the first report.
-  // That leader itself returns nearly 0.
+  // Returns the time since the first shard's leader last answered a report, or else since the first
+  // report. Nearly 0 on that leader itself.
   int64_t FirstShardSilenceMs() const KIWI_EXCLUDES(mu_);
   std::vector<DirectoryChange> TakeChanges() KIWI_EXCLUDES(mu_);
 
@@ -61,9 +60,9 @@ class Reporter {
   const std::function<void()> on_changes_;
   std::function<Vitals()> vitals_;
 
-  // Only the thread uses these.
-  std::shared_ptr<const ShardState> reported_;  // The exchange knows this state.
-  std::shared_ptr<const ShardState> synced_;  // A majority has this state's directory on its disks.
+  // Reporter's thread only.
+  std::shared_ptr<const ShardState> reported_;  // as last given to the exchange
+  std::shared_ptr<const ShardState> synced_;  // last state whose directory a majority has synced
   uint64_t reported_leader_ = 0;
   bool reported_serves_ = false;
   int64_t refreshed_ms_ = 0;

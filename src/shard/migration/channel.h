@@ -1,4 +1,5 @@
-// Makes the blocking calls of a migration's threads: to the own log, and to the leader of another shard.
+// Both ends of a migration's steps. Channel logs steps, and sends them to other shards. StepServer
+// applies the steps that other shards send, and cleans up after migrations.
 #pragma once
 
 #include <cstdint>
@@ -15,7 +16,7 @@ namespace kiwi::shard {
 // A request for another shard to apply a step. The keys of a chunk follow it on the wire.
 struct StepRequest {
   Step step;
-  // The slots of a kBegin, or the keys of a kChunk, take this much memory.
+  // Memory needed by the slots of a kBegin, or the keys of a kChunk.
   uint64_t growth_bytes = 0;
   // The target must have reached the source's feature level, and its version of the users, functions and settings.
   uint64_t feature_level = 0;
@@ -27,7 +28,8 @@ struct StepRequest {
   }
 };
 
-// The class is thread-safe. Its calls fail with kUnavailable once the node stops.
+// Blocking calls to this shard's log, and to the leader of another shard. Thread-safe. The calls
+// fail with kUnavailable once the node stops.
 class Channel {
  public:
   // The reply to a StepRequest is the encoded Unix time of the other shard, in milliseconds.
@@ -44,7 +46,7 @@ class Channel {
   Pending Send(const StepRequest& request, std::string_view keys, int64_t timeout_ms) const;
   Result<std::string> Await(Pending& pending) const { return local_.waiter->Await(pending); }
 
-  // Has this shard's witness log and sync a committed migration. All errors are kBusy.
+  // Makes this shard's witness log and sync a committed migration. All errors are kBusy.
   Status TellWitness(const Migration& migration) const;
 
   int64_t NowMs() const { return local_.NowMs(); }

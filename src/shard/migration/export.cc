@@ -15,11 +15,11 @@ namespace kiwi::shard {
 namespace {
 
 constexpr size_t kChunksInFlight = 8;
-// Clients wait during a freeze. This is enough for an election in the target.
+// Clients wait during a freeze. The limit allows for an election in the target.
 constexpr int64_t kFreezeMsMax = 3000;
-// A target that does not reply for so long is unreachable. It is enough for an election.
+// A target that is silent for this long is unreachable. The limit allows for an election.
 constexpr int64_t kSilenceMsMax = 10'000;
-// A target may be busy for so long, for example with another import.
+// Limit for a busy target, for example one with another import.
 constexpr int64_t kBusyMsMax = 300'000;
 
 Status GiveUp(std::string why) { return {StatusCode::kAborted, std::move(why)}; }
@@ -89,7 +89,8 @@ Status Export::Copy() {
   KIWI_RETURN_IF_ERROR(SendRound());
   AwaitResume(Phase::kCopying);
   for (;;) {
-    // Without the witness, committed slots would stay down. Before the commit, the step tells it nothing.
+    // Check that the witness answers, or the slots would stay down after the commit. Before the
+    // commit, this step changes nothing.
     KIWI_RETURN_IF_ERROR(channel_.TellWitness(migration_));
     KIWI_RETURN_IF_ERROR(CatchUp());
     if (controls_.gate.Enter(channel_.NowMs())) return {};
@@ -107,7 +108,7 @@ Status Export::AwaitGate() {
   return {};
 }
 
-// The last round before the freeze shows how long the freeze will take.
+// Sends rounds of changes until one is short. The last round predicts the length of the freeze.
 Status Export::CatchUp() {
   constexpr int kSetbacksMax = 10;
   constexpr int64_t kShortRoundMs = 20;
@@ -183,7 +184,8 @@ Status Export::SendStep(const Step& step) {
   }
 }
 
-// Times to live travel as Unix times, so a clock that is wrong for a single chunk can make keys vanish.
+// Expiry times are sent as Unix times, so a clock that is wrong for a single chunk can make keys
+// vanish.
 Status Export::CheckClocks(int64_t sent_unix_ms, std::string_view reply) const {
   if (std::abs(local_.node->ReadTime().unix_offset_ms - unix_offset_ms_) >
       commands::kClockSkewMsMax)

@@ -1,4 +1,3 @@
-// Carries out what an ExportDriver asks of the source's leader, from the start of a migration to its decision.
 #pragma once
 
 #include <atomic>
@@ -15,32 +14,33 @@
 
 namespace kiwi::shard {
 
-// Exports share these values with other threads.
+// Values that exports share with other threads.
 struct ExportControls {
   std::atomic<Phase> pause{Phase::kQueued};  // kQueued pauses nothing.
   std::atomic<uint64_t> keys_sent{0};
   std::atomic<uint64_t> bytes_sent{0};
-  std::atomic<int64_t> frozen_at_ns{0};  // This is the monotonic time of the last freeze.
+  std::atomic<int64_t> frozen_at_ns{0};  // monotonic time of the last freeze
   HandoverGate gate;
 };
 
-// An export belongs to one thread. The pointers must outlive it.
+// Carries out an ExportDriver's actions on the source's leader, from the start of a migration to
+// its decision. Used by one thread. The pointers must outlive it.
 class Export {
  public:
   Export(const LocalShard& local, const ServiceThread* thread, Migration migration,
          ExportControls* controls);
 
-  // Returns when the migration is decided, this node no longer leads, or the thread is to stop.
+  // Returns when the migration is decided, this node no longer leads, or the thread is stopping.
   void Run();
 
  private:
   struct SentChunk {
     Chunk chunk;
-    int64_t sent_unix_ms = 0;  // It was first sent at this time.
+    int64_t sent_unix_ms = 0;  // of the first attempt
     Channel::Pending reply;
   };
 
-  // Returns the migration's record, or nullopt if there is nothing to do any more.
+  // Returns the migration's record, or nullopt if this export should end.
   std::optional<Migration> Undecided() const;
   Status Perform(const ExportDriver::Action& action);
   void AwaitResume(Phase phase) const;
@@ -54,7 +54,7 @@ class Export {
   Status SendRound();
   // Sends the next chunk, and waits while too many are in flight.
   Status Push(Chunk chunk);
-  // Waits for the reply to the oldest chunk in flight. After an error that may pass, it sends them all again.
+  // Waits for the reply to the oldest chunk in flight. After a transient error, resends them all.
   Status AwaitOldest();
   Channel::Pending SendChunk(const Chunk& chunk, uint64_t number);
   Status SendStep(const Step& step);
@@ -69,14 +69,14 @@ class Export {
   const Channel channel_;
   const Migration migration_;
   ExportControls& controls_;
-  const int64_t unix_offset_ms_;  // The shard's clock had this offset at the start.
+  const int64_t unix_offset_ms_;  // the shard's clock offset at the start
   KeyReader reader_;
   std::deque<SentChunk> in_flight_;
-  uint64_t acknowledged_ = 0;  // The target has applied this many chunks.
-  // These times are monotonic.
-  int64_t heard_ms_ = 0;     // The target last replied at this time.
-  int64_t advanced_ms_ = 0;  // The target last applied a step at this time.
-  int64_t thaw_ms_ = 0;      // The freeze must end by this time. It is 0 before the freeze.
+  uint64_t acknowledged_ = 0;  // chunks that the target has applied
+  // Monotonic times.
+  int64_t heard_ms_ = 0;  // the target's last reply
+  int64_t advanced_ms_ = 0;  // the target's last applied step
+  int64_t thaw_ms_ = 0;  // deadline of the freeze; 0 before it
 };
 
 }  // namespace kiwi::shard

@@ -1,7 +1,3 @@
-// Lets backups keep this shard from giving slots away, while all shards write their checkpoints.
-//
-// A migration must enter the gate before it freezes its slots. Holds live in the memory of one node, and expire by
-// themselves. Nothing is unsafe if one is lost, because a backup checks that it has every slot.
 #pragma once
 
 #include <cstdint>
@@ -12,7 +8,12 @@
 
 namespace kiwi::shard {
 
-// The class is thread-safe. All times are monotonic.
+// Lets a backup keep this shard from giving slots away while all shards write their checkpoints.
+//
+// A migration must enter the gate before it freezes its slots. Holds live in one node's memory, and
+// expire. Losing one is safe, because a backup checks that it has every slot.
+//
+// Thread-safe. All times are monotonic.
 class HandoverGate {
  public:
   // Sets the time at which a hold ends. Returns kInvalidArgument if there are too many others.
@@ -28,7 +29,7 @@ class HandoverGate {
   void DropEnded(int64_t now_ms) KIWI_REQUIRES(mu_);
 
   mutable Mutex mu_;
-  std::map<uint64_t, int64_t> until_ms_ KIWI_GUARDED_BY(mu_);  // The key is the id of a hold.
+  std::map<uint64_t, int64_t> until_ms_ KIWI_GUARDED_BY(mu_);  // by the id of the hold
   bool occupied_ KIWI_GUARDED_BY(mu_) = false;
 };
 

@@ -14,18 +14,19 @@ namespace {
 
 // The target's applier holds all stripes while it applies a chunk.
 constexpr size_t kChunkBytes = 512 << 10;
-constexpr uint64_t kChunkGrowthBytes = 2 << 20;  // The target reserves this memory beforehand.
+constexpr uint64_t kChunkGrowthBytes = 2 << 20;  // reserved by the target in advance
 constexpr int64_t kChunkWorkNs = 5'000'000;
 constexpr int64_t kKeyWorkNs = kChunkWorkNs / 2048;
 
 // The backlog may take this much memory, or half as much as the slots if that is more.
 constexpr uint64_t kBacklogBytes = uint64_t{256} << 20;
-// A key is sent again, instead of the write, unless it is this much larger than the write.
+// A write is sent as a command only if its key is this much larger than the write.
 constexpr size_t kResentBytesMax = 1024;
 
 uint64_t BytesOfName(std::string_view key) { return key.size() + 64; }
 
-// Under lowered limits the target may have made a tree of it, which would store the score -0 differently.
+// With lower limits the target may have converted it to a tree, which stores the score -0
+// differently.
 bool IsPackedZset(const keyspace::Object& object) {
   return object.type() == keyspace::Type::kZset && object.encoding() != keyspace::kZsetTree;
 }
@@ -59,7 +60,7 @@ uint64_t KeyReader::Bytes() const {
   return bytes;
 }
 
-// --- the applier ---
+// --- The applier ---
 
 void KeyReader::BeginWrite(const keyspace::Db& db) {
   const keyspace::Cause& cause = *db.access().cause;
@@ -120,7 +121,7 @@ void KeyReader::EndWrite(const keyspace::Db& db, bool complete) {
     for (const std::string_view key : keys_) MakeStale(key);
     return;
   }
-  // A write to a set, such as SPOP, may have noted its one effect.
+  // A random write to a set, such as SPOP, has recorded its deterministic effect.
   if (commands::CommandTable::Get().FindByName(cause.command)->spec->group ==
           commands::Group::kSet &&
       cause.effects != nullptr && !cause.effects->empty()) {
@@ -154,7 +155,7 @@ void KeyReader::OnKeysReplaced() {
   error_ = {StatusCode::kAborted, "the source was flushed"};
 }
 
-// --- the states of keys ---
+// --- The states of keys ---
 
 bool KeyReader::IsCurrent(std::string_view key) const {
   if (!error_.ok() || this_round_.contains(key) || next_round_.contains(key)) return false;
@@ -179,7 +180,7 @@ void KeyReader::MakeCurrent(std::string_view key) {
     Charge(BytesOfName(key));
   }
   Item item = ReadKey(key, StoredKeys().FindNoTouch(key));
-  // A held value shares the key's memory. Only keys that are replaced again and again leave copies behind.
+  // A held value shares the key's memory. Only keys that are replaced repeatedly leave copies.
   const uint64_t shared =
       item.pieces && !again ? std::min(item.growth_bytes, shared_bytes_left_) : 0;
   shared_bytes_left_ -= shared;
@@ -194,7 +195,7 @@ void KeyReader::QueueWrite(commands::RepeatedWrite write, uint64_t growth_bytes,
   Queue({.entry = std::move(write), .growth_bytes = growth_bytes, .work_ns = work_ns}, bytes);
 }
 
-// A single huge item must not end the migration.
+// Caps the charge, so that a single huge item does not end the migration.
 void KeyReader::Queue(Item item, uint64_t bytes) {
   item.charged_bytes = std::min(sizeof(Item) + bytes, backlog_bytes_max_ / 4);
   Charge(item.charged_bytes);
@@ -211,7 +212,7 @@ Status KeysChangeTooFast() {
           "the keys change faster than the target can follow; slow their writers down"};
 }
 
-// --- reading ---
+// --- Reading ---
 
 KeyReader::Item KeyReader::ReadKey(std::string_view key, const keyspace::Object* object) const {
   if (object == nullptr)
@@ -268,7 +269,7 @@ bool KeyReader::ReadStaleKey() {
   return true;
 }
 
-// --- sending ---
+// --- Sending ---
 
 Status KeyReader::SendRound(Send send) {
   const uint64_t bytes = Bytes();
@@ -293,7 +294,7 @@ Status KeyReader::SendRound(Send send) {
 
 Status KeyReader::SendQueued(Send send) {
   for (size_t left = SIZE_MAX;; --left) {
-    Item item;  // A held value takes its stripe when it is destroyed, so it must outlive the lock.
+    Item item;  // Outlives the lock, because destroying a held value takes its stripe.
     {
       MutexLock lock(mu_);
       left = std::min(left, queue_.size());

@@ -1,11 +1,13 @@
 // Reads the keys of migrating slots, and their later changes, for the target.
 //
-// Everything goes through one queue, which the target applies in order. A key is *current* if the queue has had its
-// value and all its changes, and *stale* otherwise. At first all keys are stale, and a scan queues their values.
+// Everything goes through one queue, which the target applies in order. A key is current if its
+// value and all its changes have been queued, and stale otherwise. At first all keys are stale, and
+// a scan queues their values.
 //
-// A write to a large current key is queued as a command, and the target repeats it at the source's moment. The
-// other keys that it names are made current first. Any other change only makes its key stale, and the next round
-// queues the value again. That is right for every write, and costs little for a small key however often it changes.
+// A write to a large current key is queued as a command, which the target repeats with the source's
+// timestamp. The command's other keys are made current first. Any other change only marks its key
+// stale, and the next round queues the value again. That is correct for every write, and cheap for
+// a small key however often it changes.
 #pragma once
 
 #include <cstdint>
@@ -36,12 +38,14 @@ struct Chunk {
 // Returns the error of a migration that cannot catch up with the writes.
 Status KeysChangeTooFast();
 
-// One thread calls the public methods, and holds no stripe. Only one reader may exist for a keyspace at a time.
+// One thread calls the public methods, without holding a stripe. A keyspace has at most one reader
+// at a time.
 class KeyReader final : private keyspace::SlotWatch::Listener {
  public:
   using Send = FunctionRef<Status(Chunk)>;
 
-  // All times are converted to Unix times by `unix_offset_ms`, so that they keep their distances.
+  // Converts all times to Unix times with the one `unix_offset_ms`, which preserves their
+  // differences.
   KeyReader(const LocalShard& local, SlotSet slots, int64_t unix_offset_ms);
   ~KeyReader() override;
   KeyReader(const KeyReader&) = delete;
@@ -49,7 +53,8 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
 
   // Returns the memory that the slots take, or 0 after the first round.
   uint64_t Bytes() const;
-  // Sends all that has changed before the call. The first round has all keys. An error ends the reader's use.
+  // Sends everything that changed before the call; the first round sends all keys. The reader is
+  // unusable after an error.
   Status SendRound(Send send);
 
  private:
@@ -61,7 +66,7 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
     int64_t work_ns = 0;
     uint64_t charged_bytes = 0;  // Its share of backlog_bytes_.
   };
-  // How the changes of the write under way reach the target.
+  // How the changes of the current write reach the target.
   enum class Route : uint8_t { kValues, kCommand, kExpiredFields };
 
   void BeginWrite(const keyspace::Db& db) override;
@@ -98,28 +103,28 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   const SlotSet slots_;
   const int64_t unix_offset_ms_;
 
-  // The reader's thread uses these.
+  // Reader's thread only.
   std::deque<uint16_t> unread_;  // Slots that the scan has not finished.
   Chunk chunk_;
 
-  // The applier uses these for the write under way.
+  // Applier only; these describe the current write.
   Route route_ = Route::kValues;
   bool changed_ = false;
   std::vector<std::string_view> keys_;
   uint64_t bytes_before_ = 0;
   int64_t begin_ns_ = 0;
 
-  // The state of a key changes only while its stripe is held, too.
+  // A key's state changes only while its stripe is held too.
   mutable Mutex mu_;
   uint32_t scan_slot_ KIWI_GUARDED_BY(mu_) = 0;  // The scan has finished all lower slots.
   uint64_t cursor_ KIWI_GUARDED_BY(mu_) = 0;     // The scan's place in the next slot.
-  Keys early_ KIWI_GUARDED_BY(mu_);              // Keys that were queued before the scan came by.
+  Keys early_ KIWI_GUARDED_BY(mu_);  // Keys queued before the scan reached them.
   Keys this_round_ KIWI_GUARDED_BY(mu_);         // Stale keys that were current before.
   Keys next_round_ KIWI_GUARDED_BY(mu_);
   std::deque<Item> queue_ KIWI_GUARDED_BY(mu_);
-  uint64_t backlog_bytes_ KIWI_GUARDED_BY(mu_) = 0;  // Memory of those names and of queued writes.
+  uint64_t backlog_bytes_ KIWI_GUARDED_BY(mu_) = 0;  // memory of the key sets and queued writes
   uint64_t backlog_bytes_max_ KIWI_GUARDED_BY(mu_) = 0;
-  // Held values are not charged until they add up to the slots' memory at the start.
+  // Held values share memory with their keys. They are charged only beyond the slots' initial size.
   uint64_t shared_bytes_left_ KIWI_GUARDED_BY(mu_) = 0;
   Status error_ KIWI_GUARDED_BY(mu_);  // After an error no key is current.
 };

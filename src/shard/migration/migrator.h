@@ -1,4 +1,4 @@
-// Runs the migrations from this node's shard while the node leads it.
+// The source's side of migrations, which runs while this node leads its shard.
 #pragma once
 
 #include <atomic>
@@ -14,11 +14,11 @@
 
 namespace kiwi::shard {
 
-// One thread starts and stops the migrator. It copies on one thread of its own, and tells the targets the
-// outcomes on another, so that a long copy does not delay them.
+// Copies on one background thread, and tells the targets the outcomes on another, so that a long
+// copy does not delay them. One thread calls Start and Stop.
 class Migrator final : public commands::MigrationView {
  public:
-  // Create it before the node starts.
+  // Create before the node starts.
   explicit Migrator(const LocalShard& local);
 
   Status Start();
@@ -46,7 +46,7 @@ class Migrator final : public commands::MigrationView {
   std::atomic<uint64_t> committed_{0};
   std::atomic<uint64_t> aborted_{0};
   std::atomic<int64_t> last_wait_us_{0};
-  // These are the monotonic times at which targets that have not answered are told of aborts again.
+  // Monotonic time of the next attempt to tell each silent target of an abort.
   std::map<ShardId, int64_t> retry_ms_;
   ServiceThread exporter_;
   ServiceThread finisher_;

@@ -59,7 +59,7 @@ Status StepServer::ApplyAndSync(const StepRequest& request) {
   if (kind == StepKind::kBegin || kind == StepKind::kReady)
     KIWI_RETURN_IF_ERROR(CheckOffer(request));
   KIWI_RETURN_IF_ERROR(channel_.Log(request.step));
-  // A lost beginning only makes the migration fail.
+  // kBegin needs no sync: losing it only fails the migration.
   return kind == StepKind::kBegin ? Status() : channel_.Sync();
 }
 
@@ -117,8 +117,8 @@ Status StepServer::Reserve(uint64_t bytes) {
     if (!local_.store->state()->garbage.empty()) return TargetIsPurging();
     // Clients may have evicted enough meanwhile.
     if (!evict_(bytes)) return memory_.Take(MemoryLimit(), bytes) ? Status() : TargetIsFull();
-    // Wait for the evictions, by logging an empty record behind them. Otherwise the next attempt could choose
-    // the same keys, and count their bytes twice.
+    // Wait for the evictions by logging an empty record after them. Otherwise the next attempt
+    // could choose the same keys, and count their bytes twice.
     KIWI_RETURN_IF_ERROR(local_.waiter->Log({std::string(commands::kExpireCommand)}));
   }
   return {StatusCode::kBusy, "the target is evicting keys"};
@@ -143,7 +143,8 @@ void StepServer::Purge() {
   });
 }
 
-// The source ends each migration that it remembers. This covers a source that is gone, and lost logs.
+// The source ends each migration that it remembers. This handles a source that is gone, or has lost
+// its log.
 void StepServer::WatchImport(const Migration& import) {
   constexpr int64_t kInquireMs = 5000;
   constexpr int64_t kAbandonMs = 600'000;

@@ -1,4 +1,3 @@
-// Applies the steps that other shards send to this shard's leader, and looks after what migrations leave behind.
 #pragma once
 
 #include <atomic>
@@ -12,13 +11,15 @@
 
 namespace kiwi::shard {
 
-// One thread starts and stops the server. Its work runs on a thread of its own.
+// Applies the steps that other shards send to this shard's leader, on a background thread. One
+// thread calls Start and Stop.
 class StepServer {
  public:
-  // Proposes evictions that free memory for this many bytes, or for a part. Returns false if it proposes none.
+  // Proposes evictions that free this many bytes, or part of them. Returns false if it proposes
+  // none.
   using Evict = std::function<bool(uint64_t bytes)>;
 
-  // Create it before the node starts. `memory` must outlive the Raft node's threads, and so must this object.
+  // Create before the node starts. `memory` and this object must outlive the Raft node's threads.
   StepServer(const LocalShard& local, request::MemoryBudget* memory, Evict evict);
 
   Status Start();
@@ -31,7 +32,8 @@ class StepServer {
   Result<std::string> MakeReply(const Status& status) const;
   // Returns an error if this shard cannot take the slots now.
   Status CheckOffer(const StepRequest& request) const;
-  // Returns an error if so many bytes cannot fit under maxmemory, so that no key is evicted in vain.
+  // Returns an error if the bytes cannot fit under maxmemory even with evictions, so that no key is
+  // evicted needlessly.
   Status CheckRoom(uint64_t bytes) const;
   // Takes the bytes from the budget, and evicts keys if that is needed and allowed.
   Status Reserve(uint64_t bytes);

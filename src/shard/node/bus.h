@@ -1,5 +1,6 @@
-// Carries requests and their replies between the nodes of different shards. It uses the raft.port, so the
-// nodes prove raft.secret to each other, and use TLS if the members of a cluster do.
+// Requests between the nodes of different shards. Bus calls a node by its address, and Router finds
+// a shard's leader. They use the raft.port, so the nodes prove raft.secret to each other, and use
+// TLS if the members of a cluster do.
 #pragma once
 
 #include <atomic>
@@ -32,7 +33,7 @@ enum class Method : uint8_t {
   kVouch = 6,
   // shard/migration uses 10 to 19.
   kMigrationStep = 10,
-  kMigrationChunk = 11,  // It travels in the lane for bulk data.
+  kMigrationChunk = 11,  // uses the bulk lane
   // shard/publish uses 20.
   kPublish = 20,
   // shard/shared uses 21 to 29.
@@ -49,8 +50,8 @@ enum class Method : uint8_t {
 
 struct RequestHead;
 
-// The class is thread-safe. Handlers and callbacks run on the transport's thread or within Call, so they must
-// not wait.
+// Thread-safe. Handlers and callbacks run on the transport's thread or inside Call, so they must
+// not block.
 class Bus final : private raft::Callee {
  public:
   // An error reaches the caller with its code and its message.
@@ -59,8 +60,8 @@ class Bus final : private raft::Callee {
   using Handler = std::function<void(std::string request, Reply reply)>;
   struct Delivery {
     bool maybe_handled =
-        false;  // If it is false, no handler has got the request, and none ever will.
-    std::optional<Leadership> leader;  // Set if a node has admitted a request for a leader.
+        false;  // If false, no handler has received the request, and none ever will.
+    std::optional<Leadership> leader;  // Set if a node has accepted a request meant for a leader.
   };
   using Outcome = std::function<void(Result<std::string>, const Delivery&)>;
 
@@ -68,25 +69,28 @@ class Bus final : private raft::Callee {
   // outlive it.
   Bus(raft::Calls* calls, const Self* self);
 
-  // Call these before the server starts. The second handler runs only on the shard's leader, which may have lost its
-  // leadership without knowing it. Other nodes reply with kNotLeader.
+  // Call these before the server starts. A handler of HandleOnLeader runs only on the shard's
+  // leader, which may have been deposed without knowing it. Other nodes reply with kNotLeader.
   void Handle(Method method, Handler handler);
   void HandleOnLeader(Method method, Handler handler);
-  // Sets a function that gets the shard for which a caller takes this blank node. Call this before the server starts.
+  // While this node is blank, `watch` receives the shard that each caller expects here. Call before
+  // the server starts.
   void WatchWhileBlank(std::function<void(ShardId)> watch) { watch_ = std::move(watch); }
-  // Sends a request to a node, which may be this one, and calls `done` exactly once. Requests of one method
-  // to one address arrive in order. The bus's own errors are kBusy if too much is queued for the address,
-  // kConfig if the node refuses this one or belongs to another cluster, or if this one is barred, and kNetwork
-  // if no reply has come in time or the connection has failed. After kNetwork, the request may have arrived.
+  // Sends a request to a node, which may be this one, and calls `done` exactly once. Requests of
+  // one method to one address arrive in order. The bus's own errors are:
+  // - kBusy: too much is queued for the address;
+  // - kConfig: the node refuses this one or belongs to another cluster, or this node is barred;
+  // - kNetwork: no reply came in time, or the connection failed. The request may have arrived.
   void Call(const Address& to, Method method, std::string request, int64_t timeout_ms, Reply done);
-  // Works like Call for callers that try several nodes. The request is not copied. A node that does not
-  // belong to `shard` refuses it with kConfig, unless that is kNoShard.
+  // Like Call, for callers that try several nodes. The request is not copied. Unless `shard` is
+  // kNoShard, a node of another shard refuses with kConfig.
   void Try(const Address& to, ShardId shard, Method method,
            std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done);
 
-  // Returns a generation of this shard that another node has named since the last call, if it is a later one, or else 0.
+  // Returns a later generation of this shard, if another node has named one since the last call,
+  // and otherwise 0.
   uint64_t TakeSuccessor() { return successor_->exchange(0); }
-  // Returns the node of another shard that has last called this one, while this one knew no other shard.
+  // Returns the last caller from another shard while this node knew no other shard.
   std::optional<Address> LastCaller() const KIWI_EXCLUDES(mu_);
 
  private:
@@ -96,12 +100,12 @@ class Bus final : private raft::Callee {
 
   raft::Calls& calls_;
   const Self& self_;
-  // Calls share it, because they may end after the bus is destroyed.
+  // Shared with calls, which may end after the bus is destroyed.
   const std::shared_ptr<std::atomic<uint64_t>> successor_ =
       std::make_shared<std::atomic<uint64_t>>(0);
   mutable Mutex mu_;
   std::optional<Address> last_caller_ KIWI_GUARDED_BY(mu_);
-  // These are constant once the transport runs.
+  // Constant once the transport runs.
   std::map<Method, Handler> handlers_;
   std::set<Method> for_leader_;
   std::function<void(ShardId)> watch_;
@@ -111,10 +115,10 @@ class Bus final : private raft::Callee {
 // their calls can tell.
 class RefusingBus final : private raft::Callee {
  public:
-  // Gets the group of each caller from another shard, on the transport's thread.
+  // Receives the group of each caller from another shard, on the transport's thread.
   using Watch = std::function<void(const Group&)>;
 
-  // It has the lifetime of a Bus.
+  // The lifetime rules are those of Bus.
   RefusingBus(raft::Calls* calls, Watch watch);
 
  private:

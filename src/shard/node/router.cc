@@ -12,7 +12,7 @@ constexpr size_t kTriedNodesMax = 32;
 
 }  // namespace
 
-// One call of CallLeader. It has one request on its way at a time.
+// One call of CallLeader, which has one request in flight at a time.
 struct Router::Search {
   ShardId shard = kNoShard;
   Method method = {};
@@ -20,7 +20,7 @@ struct Router::Search {
   int64_t deadline_ms = 0;
   Bus::Reply done;
   std::vector<Address> tried;
-  Status error;  // The call ends with this error if no further node can be tried.
+  Status error;  // the result if no further node can be tried
 };
 
 void Router::NoteLeader(ShardId shard, uint64_t node, uint64_t term) {

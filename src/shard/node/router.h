@@ -1,4 +1,3 @@
-// Knows who leads each shard, and sends requests there. Leaders are kept only in memory.
 #pragma once
 
 #include <cstdint>
@@ -16,27 +15,30 @@
 
 namespace kiwi::shard {
 
-// The class is thread-safe.
+// Tracks the leader of each shard in memory, and sends requests there. Thread-safe.
 class Router {
  public:
-  // A term that nobody has confirmed for this long yields to a lower one. A shard that was restored from a
-  // backup may have lower terms than before.
+  // A term that has not been confirmed for this long yields to a lower one, because a shard that
+  // was restored from a backup may have lower terms than before.
   static constexpr int64_t kTermTrustedMs = 3000;
 
   // The pointers must outlive the router, and the router must exist until the transport has stopped.
   Router(const Self* self, Bus* bus, Clock* clock) : self_(*self), bus_(*bus), clock_(*clock) {}
 
-  // Notes the leader of a term, unless that of a later one is known. It ignores node 0.
+  // Records the leader of a term, unless that of a later term is known. Ignores node 0.
   void NoteLeader(ShardId shard, uint64_t node, uint64_t term);
   // Returns the shard's last known leader, or else any of its nodes. Returns nullopt for an unknown shard.
   std::optional<NodeInfo> LeaderOf(ShardId shard) const;
   // Returns LeaderOf the shard that owns the slot.
   std::optional<NodeInfo> OwnerOf(uint16_t slot) const;
 
-  // Calls a handler of Bus::HandleOnLeader, like Bus::Call. The shard may be this node's own. The router follows the hints of
-  // nodes that do not lead, and fails with kNotLeader if none does, or with kNotFound for an unknown shard.
-  // It tries another node only if the request has surely not been handled. After any other kNetwork, it begins
-  // the next call with another node. Requests keep their order only while their first node is the leader.
+  // Like Bus::Call, for a handler of Bus::HandleOnLeader. The shard may be this node's own. Follows
+  // the hints of nodes that do not lead. Fails with kNotLeader if none leads, and with kNotFound
+  // for an unknown shard.
+  //
+  // Another node is tried only if the request has certainly not been handled. After any other
+  // kNetwork, the next call starts with another node. Requests keep their order only while their
+  // first node is the leader.
   void CallLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms,
                   Bus::Reply done);
 
@@ -44,7 +46,7 @@ class Router {
   struct Route {
     Leadership leader;
     int64_t noted_ms = 0;
-    std::optional<Address> silent;  // This node has failed, and none has answered since.
+    std::optional<Address> silent;  // the last node that failed, if none has answered since
   };
   struct Search;
 

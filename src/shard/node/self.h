@@ -1,4 +1,3 @@
-// Tells the parts that talk to other shards what this node is.
 #pragma once
 
 #include <cstdint>
@@ -20,14 +19,14 @@ namespace kiwi::shard {
 class Store;
 
 struct Leadership {
-  uint64_t node = 0;  // It is 0 if no leader is known.
+  uint64_t node = 0;  // 0 if no leader is known
   uint64_t term = 0;
-  Address address;  // Its port is 0 if it is not known.
+  Address address;  // port 0 if unknown
 
   static auto Fields(auto& l) { return std::tie(l.node, l.term, l.address); }
 };
 
-// Names the node's Raft group. The cluster id of a blank node is 0.
+// Identifies the node's Raft group. The cluster id of a blank node is 0.
 struct Group {
   uint64_t cluster_id = 0;
   ShardId shard = kNoShard;
@@ -36,21 +35,22 @@ struct Group {
   static auto Fields(auto& g) { return std::tie(g.cluster_id, g.shard, g.generation); }
 };
 
-// Implementations are thread-safe, and never wait for a disk.
+// This node's state, leader and peers. Implementations are thread-safe, and never wait for a disk.
 class Self {
  public:
   virtual ~Self() = default;
 
   virtual std::shared_ptr<const ShardState> state() const = 0;
   virtual uint64_t id() const = 0;
-  // Returns the id of the shard's leader, or 0. It takes no lock.
+  // Returns the id of the shard's leader, or 0. Takes no lock.
   virtual uint64_t leader() const = 0;
-  // Returns true once this node knows that it was removed, or that its generation has ended. It takes no lock.
+  // Returns true once this node knows that it was removed, or that its generation has ended. Takes
+  // no lock.
   virtual bool barred() const = 0;
   // These take the lock of the Raft core.
   virtual Group group() const = 0;
   virtual Leadership leadership() const = 0;
-  virtual std::vector<Address> peers() const = 0;  // Returns the other members of the shard.
+  virtual std::vector<Address> peers() const = 0;  // the other members of the shard
 };
 
 class RaftSelf final : public Self {

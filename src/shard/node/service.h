@@ -1,4 +1,4 @@
-// The parts that the services of a shard have in common.
+// The local parts that all services of a shard use, and their blocking calls.
 #pragma once
 
 #include <atomic>
@@ -30,24 +30,27 @@ struct LocalShard {
   Store* store = nullptr;
   Bus* bus = nullptr;
   Router* router = nullptr;
-  Waiter* waiter = nullptr;  // It is interrupted before the services stop.
+  Waiter* waiter = nullptr;  // interrupted before the services stop
   const Self* self = nullptr;
   identity::Nodes* nodes = nullptr;
   const std::atomic<bool>* serving = nullptr;
 
   // A shard that has not checked in may be an older copy. It acts only as a witness.
   bool serves() const { return *serving; }
-  Status CheckServes() const;  // Returns kBusy otherwise.
-  // Returns version 0 while a new cluster lacks the users of its configuration. It waits for a stripe.
+  Status CheckServes() const;  // Returns kBusy unless serves().
+  // Returns the shared state, with version 0 while a new cluster lacks its configured users. Waits
+  // for a stripe.
   SharedCopy ReadShared() const;
-  int64_t NowMs() const { return clock->MonotonicNs() / 1'000'000; }  // The time is monotonic.
+  int64_t NowMs() const { return clock->MonotonicNs() / 1'000'000; }  // monotonic
 
-  // The following methods wait, and return kBusy if a later attempt may succeed.
-  // Returns once a majority has all that this leader has applied on its disks.
+  // The following methods block, and return kBusy if a later attempt may succeed.
+  //
+  // Returns once a majority has synced everything that this leader has applied.
   Status SyncChanges() const;
-  // Logs a change that would have an effect, and returns whether it did. It does not wait for the disks.
+  // Logs the change if it would have an effect, and returns whether it did. Does not wait for a
+  // sync.
   Result<bool> LogIfNew(const DirectoryChange& change) const;
-  // Returns once a majority has synced the change. It passes on the errors of ApplyDirectoryChange.
+  // Returns once a majority has synced the change. Passes on the errors of ApplyDirectoryChange.
   Status LogDurably(const DirectoryChange& change, const Actor& actor = {}) const;
 };
 

@@ -18,7 +18,7 @@ Status StatusOfReply(std::string_view reply) {
   return {code, std::string(reply.substr(reply.find(' ') + 1))};
 }
 
-// Returns true if another shard may be waiting until the change is on the disks.
+// Returns true if another shard may be waiting for the change to be synced.
 bool IsAwaited(const ShardState& before, const ShardState& after) {
   const auto same_phases = [](const std::vector<Migration>& a, const std::vector<Migration>& b) {
     return std::ranges::equal(a, b, {}, &Migration::phase, &Migration::phase);

@@ -28,7 +28,7 @@ struct Actor {
   static auto Fields(auto& a) { return std::tie(a.user, a.digest); }
 };
 
-// The class is thread-safe.
+// Thread-safe.
 class Store final : public keyspace::RecordListener {
  public:
   using Done = std::function<void(Status)>;
@@ -36,12 +36,12 @@ class Store final : public keyspace::RecordListener {
   // Create the store before the node starts. The pointers must outlive it.
   Store(keyspace::Records* records, raft::Node* node);
 
-  // Returns the state that this node has applied, which may lag behind the log. It is never null.
+  // Returns the state that this node has applied, which may lag the log. Never null.
   std::shared_ptr<const ShardState> state() const;
   // Returns the applied version of the users, functions and settings (commands::SharedVersion).
   uint64_t users_version() const { return users_version_; }
-  // Adds a function that is called after each change, with all stripes held. It must be quick and take no
-  // stripe lock. Call this before the node starts.
+  // Adds a callback that runs after each change, with all stripes held. It must be quick, and take
+  // no stripe lock. Call before the node starts.
   void Subscribe(std::function<void()> on_change) { subscribers_.push_back(std::move(on_change)); }
 
   // Proposes an internal command, and calls `done` once, on any thread. `done` must not wait. It gets:
@@ -52,8 +52,9 @@ class Store final : public keyspace::RecordListener {
   void Propose(std::vector<std::string> args, Done done, uint64_t growth = 0);
   // Works like Propose, but `done` gets kBusy if the user has changed by the time the command is applied.
   void ProposeFor(const Actor& actor, const std::vector<std::string>& args, Done done);
-  // Proposes a command for the client that this thread serves, so that the log checks its user's rights. It
-  // waits for the same results. The caller must hold no stripe, and be no net loop.
+  // Proposes a command for the client that this thread serves, so that the log checks its user's
+  // rights, and waits for the result of Propose. The caller must hold no stripe, and must not be a
+  // net loop.
   Status Execute(const std::vector<std::string>& args);
 
  private:

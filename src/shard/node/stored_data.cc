@@ -61,7 +61,8 @@ double EvictableShare(keyspace::Keyspace& keyspace) {
   for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
     const keyspace::StripeLock lock = LockStripeOf(keyspace, stripe * keyspace::kSlotsPerStripe);
     const uint64_t wanted = sampled_keys + keyspace.CountKeys(stripe, /*expiring=*/false) / stride;
-    // One draw ends with the slot's table, so it may bring only a few keys if a hash tag holds most of them.
+    // A draw stops at the end of a slot's table, so it may return few keys if one hash tag holds
+    // most of them.
     for (int draw = 0; draw < kDrawsMax && sampled_keys < wanted; ++draw)
       keyspace.SampleKeys(stripe, wanted - sampled_keys, /*expiring=*/false, random, weigh);
   }

@@ -16,7 +16,7 @@ constexpr int64_t kPauseStepUs = 500;
 
 Status Interrupted() { return {StatusCode::kUnavailable, "this node is shutting down"}; }
 
-// It deletes itself with the answer.
+// Deletes itself when it is answered.
 class AppliedWaiter final : public raft::ReadWaiter {
  public:
   explicit AppliedWaiter(Bus::Reply done) : done_(std::move(done)) {}
@@ -108,7 +108,7 @@ bool Waiter::Repeat(FunctionRef<bool()> step) {
   const runtime::WorkerPool::LongWait wait;
   while (!step()) {
     if (interrupted_) return false;
-    // All workers may be waiting here, and for entries that only a worker applies.
+    // All workers may be waiting here for entries that only a worker applies.
     if (wait.lacks_substitute()) node_.ApplyCommitted(MayBlock::kYes);
   }
   return true;

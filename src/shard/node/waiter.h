@@ -1,4 +1,3 @@
-// Waits for the router and the store, until the services of this node stop.
 #pragma once
 
 #include <atomic>
@@ -20,8 +19,10 @@
 
 namespace kiwi::shard {
 
-// The class is thread-safe. Its callers must hold no stripe, and be neither a net loop nor the transport's
-// thread. While a worker waits, another thread takes its place, so a silent shard delays no other client.
+// Blocking calls to the router and the store, which end when the node's services stop.
+//
+// Thread-safe. Callers must hold no stripe, and be neither a net loop nor the transport's thread.
+// While a worker waits, another thread takes its place, so a silent shard delays no other client.
 class Waiter {
  public:
   using Pending = std::future<Result<std::string>>;
@@ -30,7 +31,7 @@ class Waiter {
   Waiter(raft::Node* node, Clock* clock, Store* store, Router* router)
       : node_(*node), clock_(*clock), store_(*store), router_(*router) {}
 
-  // Makes all present and later waits fail with kUnavailable. Their requests may take effect all the same.
+  // Makes all current and later waits fail with kUnavailable. Their requests may still take effect.
   void Interrupt() { interrupted_ = true; }
 
   // These return the results of Router::CallLeader and Store::ProposeFor.
@@ -38,7 +39,7 @@ class Waiter {
                                  int64_t timeout_ms);
   Status Log(const std::vector<std::string>& args, const Actor& actor = {});
 
-  // These are the two halves of CallLeader, for callers that have several requests on their way.
+  // The two halves of CallLeader, for callers with several requests in flight.
   Pending SendToLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms);
   Result<std::string> Await(Pending& pending);
 
@@ -46,8 +47,8 @@ class Waiter {
   Status AwaitApplied();
   // Waits until a majority has synced all that this node has applied, or fails with kUnavailable.
   Status AwaitSynced(int64_t timeout_ms);
-  // Calls `done` until it returns true, with pauses that grow to `pause_ms_max`. Returns false if the time is
-  // up or the wait is interrupted.
+  // Calls `done` until it returns true, with pauses that grow to `pause_ms_max`. Returns false on a
+  // timeout or an interrupt.
   bool Poll(int64_t timeout_ms, int64_t pause_ms_max, FunctionRef<bool()> done);
 
  private:

@@ -18,13 +18,13 @@ constexpr uint64_t kDiskReserveMax = uint64_t{4} << 30;
 // The disk holds data in the log, in the last checkpoint, and in the next one.
 constexpr uint64_t kCopiesOnDisk = 3;
 
-// Peers count as at least this slow, because smaller differences harm nobody.
+// Lower bounds for the peers' medians, because smaller differences are harmless.
 constexpr uint64_t kUsualSyncUs = 10'000;
 constexpr uint64_t kUsualLagMs = 1000;
 constexpr uint64_t kUsualLoadPercent = 100;
 constexpr int kLoadScoreMin = 60;
 
-// Holds the medians of a group of nodes.
+// The medians of a set of nodes.
 struct Usual {
   uint64_t sync_us = 0;
   uint64_t lag_ms = 0;
@@ -160,7 +160,8 @@ std::vector<ShardSurvey> Survey(const Snapshot& snapshot) {
   AttachReports(snapshot.reports, &shards);
   for (ShardSurvey& shard : shards) AttachFollowers(&shard);
 
-  // The members of a shard write the same data, so they are the best peers. A lone node has all others.
+  // The members of a shard write the same data, so they are the best comparison. A lone node is
+  // compared with all nodes.
   const Usual everywhere = UsualOf(shards);
   for (ShardSurvey& shard : shards) {
     const Usual peers = shard.nodes.size() > 1 ? UsualOf({&shard, 1}) : everywhere;

@@ -19,7 +19,7 @@ namespace kiwi::shard {
 
 inline constexpr int kIllBelow = 50;
 inline constexpr int kWellAbove = 80;
-inline constexpr int64_t kSilentMs = 5000;  // An older report says nothing about its node.
+inline constexpr int64_t kSilentMs = 5000;  // Older reports are ignored.
 
 struct Health {
   int score = 100;
@@ -31,9 +31,9 @@ struct Health {
 
 struct NodeSurvey {
   const NodeInfo* info = nullptr;
-  const Report* report = nullptr;  // It is null if the node has never reported, and may be old.
+  const Report* report = nullptr;  // may be stale; null if the node has never reported
   int64_t report_age_ms = 0;
-  const FollowerVitals* seen = nullptr;  // Its leader says this about it. It may be null.
+  const FollowerVitals* seen = nullptr;  // its leader's view of it; may be null
   Health health;
 
   bool reports() const { return report != nullptr && report_age_ms < kSilentMs; }
@@ -45,7 +45,7 @@ struct ShardSurvey {
   std::vector<NodeSurvey> nodes;
 
   const NodeSurvey* Find(uint64_t node) const;
-  // Returns the node that reports to lead in the highest term, or null.
+  // Returns the node that claims to lead in the highest term, or null.
   const NodeSurvey* Leader() const;
 };
 
@@ -59,7 +59,7 @@ Health ScoreAlone(const Vitals& vitals);
 // Returns why a spare should not be used now, or an empty string.
 std::string ProblemOf(const SpareState& spare);
 
-// Returns how many more bytes of data fit into a node's machine, beside the reserves.
+// Returns how many more bytes of data fit on a node's machine without touching the reserves.
 uint64_t RoomOnMachine(const Vitals& vitals);
 // Returns how many more bytes of data fit into each reporting node of a shard, and under its maxmemory. The data
 // of a cache count as room.

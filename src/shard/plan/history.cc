@@ -62,8 +62,8 @@ void History::ObserveShard(const ShardSurvey& shard, int64_t now_ms, int64_t ela
   ShardHistory& history = shards_[shard.info->id];
   const NodeSurvey* const leader = shard.Leader();
   if (leader != nullptr) {
-    // A new leader may still be applying its log, so its sizes cannot be trusted at once. The rest also lets
-    // an operator add several shards before slots begin to move.
+    // A new leader may still be applying its log, so its sizes cannot be trusted at once. The
+    // cooldown also lets an operator add several shards before slots begin to move.
     const bool elected = std::exchange(history.term, leader->report->term) != leader->report->term;
     if (elected || leader->report->migrating) history.migrations.last_ms = now_ms;
     history.slots = leader->report->vitals.slots;

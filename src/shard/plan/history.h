@@ -1,5 +1,3 @@
-// Remembers what one snapshot cannot show: how long nodes have been ill or dead, and how recent actions have
-// ended. A new leader of the first shard begins with an empty history, which only delays its actions.
 #pragma once
 
 #include <cstdint>
@@ -18,32 +16,37 @@ inline constexpr int64_t kLongAgoMs = std::numeric_limits<int64_t>::min() / 2;
 
 struct Attempts {
   int64_t last_ms = kLongAgoMs;
-  int failures = 0;  // So many have failed since the last success.
+  int failures = 0;  // since the last success
 
   void Note(bool ok, int64_t now_ms);
-  // Returns when the rest after the last attempt ends. Each failure doubles it, up to 64 times.
+  // Returns when the cooldown after the last attempt ends. Each failure doubles it, up to a factor
+  // of 64.
   int64_t RestEndMs(const Policy& policy) const;
 };
 
 struct NodeHistory {
   int64_t ill_ms = 0;
-  int64_t dead_ms = 0;  // It grows only while the shard has a leader, which does not hear the node.
+  int64_t dead_ms = 0;  // Grows only while the shard has a leader that does not hear the node.
 };
 
 struct ShardHistory {
   std::map<uint64_t, NodeHistory> nodes;
   Attempts replacements;
   Attempts transfers;
-  Attempts migrations;  // It also covers the migrations that operators begin.
-  // The end of a planned migration from or to the shard has not been seen yet.
+  Attempts migrations;  // includes migrations that operators begin
+  // A planned migration from or to the shard has not been seen to end yet.
   bool awaited = false;
-  SlotSet refused;  // The shard's last failed migration had these slots.
-  // The last report of its leader had this term and this number of slots.
+  SlotSet refused;  // the slots of the last failed migration
+  // The term and number of slots in its leader's last report.
   uint64_t term = 0;
   uint64_t slots = 0;
 };
 
-// The class is a pure state machine, and is not thread-safe. Times are those of the snapshots.
+// Remembers what one snapshot cannot show: how long nodes have been ill or dead, and how recent
+// actions have ended. A new leader of the first shard begins with an empty history, which only
+// delays its actions.
+//
+// A pure state machine; not thread-safe. Times are those of the snapshots.
 class History {
  public:
   struct Outcome {
@@ -51,8 +54,8 @@ class History {
     bool ok = false;
   };
 
-  // Takes in a snapshot and its survey. Call this about once a second, and before each plan. Returns the planned
-  // migrations that have ended since the last call.
+  // Records a snapshot and its survey. Call about once a second, and before each plan. Returns the
+  // planned migrations that have ended since the last call.
   std::vector<Outcome> Observe(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards);
   // Notes that an action was tried. For a migration, `ok` says that it has begun.
   void Note(const Action& action, bool ok, int64_t now_ms);
@@ -62,18 +65,18 @@ class History {
   // Returns an empty history for an unknown shard.
   const ShardHistory& Of(ShardId shard) const;
   NodeHistory Of(ShardId shard, uint64_t node) const;
-  // Returns for how long snapshots have been observed.
+  // Returns how long snapshots have been observed.
   int64_t observed_ms() const { return observed_ms_; }
   // Returns the time of the last transfer of leadership in any shard.
   int64_t transferred_ms() const { return transferred_ms_; }
-  // Returns true from the begin of a planned migration until NoteBalanced.
+  // Returns true from the start of a planned migration until NoteBalanced.
   bool balancing() const { return balancing_; }
 
  private:
   struct Begun {
     Action action;
     int64_t at_ms = 0;
-    uint64_t source_slots = 0;  // The source had so many slots then.
+    uint64_t source_slots = 0;  // the source's slot count at that time
   };
 
   void ObserveShard(const ShardSurvey& shard, int64_t now_ms, int64_t elapsed_ms);

@@ -14,7 +14,7 @@ namespace kiwi::shard {
 namespace {
 
 constexpr double kUnevenTolerance = 0.2;
-constexpr int64_t kJoinMs = 60'000;  // A spare gets at least this long to restart as a member.
+constexpr int64_t kJoinMs = 60'000;  // minimum time for a spare to restart as a member
 
 std::string NameOf(const ShardSurvey& shard, const NodeSurvey& node) {
   return fmt::format("node {} of shard {}", node.info->id, shard.info->id);
@@ -86,7 +86,7 @@ class Planner {
 
   std::optional<Candidate> BestSpare(const ShardSurvey& shard, const NodeSurvey& old) const;
   ShardLoad LoadOf(const ShardSurvey& shard, SlotSet owned) const;
-  // Returns true if the shard's leader has reported after the rest that follows these attempts.
+  // Returns true if the shard's leader has reported since the cooldown after these attempts ended.
   bool Rested(const ShardSurvey& shard, Attempts ShardHistory::* attempts) const {
     const NodeSurvey* const leader = shard.Leader();
     return leader != nullptr && snapshot_.now_ms - leader->report_age_ms >=
@@ -136,7 +136,7 @@ bool Planner::TrustsReports() {
   return decision_.obstacle.empty();
 }
 
-// --- replacing members ---
+// --- Replacing members ---
 
 Planner::Next Planner::ContinueReplacements() {
   for (const Spare& spare : snapshot_.directory.spares) {
@@ -253,7 +253,7 @@ Planner::Next Planner::ReplaceDead() {
   return std::nullopt;
 }
 
-// This copies a whole shard without urgency, so it waits for all other replacements.
+// Copies a whole shard without urgency, so it waits for all other replacements.
 Planner::Next Planner::SpreadReplicas() {
   const std::vector<Spare>& spares = snapshot_.directory.spares;
   const auto reserved = [](const Spare& spare) { return spare.shard != kNoShard; };
@@ -276,7 +276,7 @@ Planner::Next Planner::SpreadReplicas() {
   return std::nullopt;
 }
 
-// --- moving leaders ---
+// --- Moving leaders ---
 
 Action Transfer(const ShardSurvey& shard, const NodeSurvey& to, std::string_view reason) {
   return ActionOn(shard, {.kind = ActionKind::kTransferLeader,
@@ -304,7 +304,8 @@ Planner::Next Planner::RelieveIllLeader() {
   return std::nullopt;
 }
 
-// The counts must include the last transfer, so all shards share one rest. A transfer would fail a migration.
+// All shards share one cooldown, so that the counts include the last transfer. Migrating shards are
+// skipped, because a transfer would fail the migration.
 Planner::Next Planner::SpreadLeaders() {
   std::map<std::string_view, int> leaders;
   for (const ShardSurvey& shard : shards_) {
@@ -316,7 +317,7 @@ Planner::Next Planner::SpreadLeaders() {
     ++leaders[leader->report->vitals.host];
   }
   Next best;
-  int best_gap = 1;  // A transfer across a gap of one would only turn it around.
+  int best_gap = 1;  // A transfer across a gap of one would only reverse it.
   for (const ShardSurvey& shard : shards_) {
     if (!Rested(shard, &ShardHistory::transfers) || Migrating(shard)) continue;
     const std::string_view from = shard.Leader()->report->vitals.host;
@@ -334,7 +335,7 @@ Planner::Next Planner::SpreadLeaders() {
   return best;
 }
 
-// --- migrating slots ---
+// --- Migrating slots ---
 
 // The shard must have a leader.
 ShardLoad Planner::LoadOf(const ShardSurvey& shard, SlotSet owned) const {
@@ -346,7 +347,7 @@ ShardLoad Planner::LoadOf(const ShardSurvey& shard, SlotSet owned) const {
   // The directory learns of a migration after the shard does.
   const bool behind = owned.size() != vitals.slots || (measured && sizes->second.slots != owned);
   const bool rested = Rested(shard, &ShardHistory::migrations);
-  // Nobody waits for a shard that backs off, or that copies its data to a spare.
+  // Other shards do not wait for one that is backing off, or is copying its data to a spare.
   const bool available = (rested || past.migrations.failures == 0) && !Replacing(shard);
   return {.id = shard.info->id,
           .slots = vitals.slots,
@@ -397,7 +398,7 @@ Planner::Next Planner::MigrateSlots() {
                        : "the data stay uneven, because slots are too large or shards lack room");
 }
 
-// --- planning all migrations ---
+// --- Planning all migrations ---
 
 void Measure(const SlotSet& owned, const std::vector<uint64_t>& slot_bytes, SlotSizes* sizes,
              ShardLoad* load) {
@@ -470,7 +471,8 @@ Result<std::vector<Action>> PlanSlots(const Snapshot& snapshot, const Policy& po
                   fmt::format("no other shard has room for {} slots ({}) of the draining shard {}",
                               load.slots, DescribeBytes(load.bytes), load.id));
   }
-  // An empty plan must not pass for balance. But a full shard must not hold up the removal of another one.
+  // An empty plan must not suggest balance if only a lack of room causes it. But a full shard must
+  // not block the removal of another one.
   if (actions.empty() && std::ranges::none_of(loads, &ShardLoad::draining)) {
     for (ShardLoad& load : loads) load.room_bytes = std::numeric_limits<uint64_t>::max();
     if (const auto wanted = ChooseMigration(loads, policy.migration_bytes).action) {

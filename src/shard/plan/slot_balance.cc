@@ -16,13 +16,13 @@ namespace kiwi::shard {
 namespace {
 
 constexpr double kSlotWeight = 1024;
-// One migration adds at most about twice as many runs to the slot map.
+// Limits the ranges of one migration, which adds up to twice as many runs to the slot map.
 constexpr size_t kRangesMax = 16;
 constexpr int kHalvingsMax = 14;
-// The following numbers are fractions of the share.
-constexpr double kStep = kEvenTolerance / 2;  // A migration aims at this much or more.
-constexpr double kWorthwhile = 0.01;          // A smaller migration is left out.
-constexpr double kMargin = 0.02;  // The target stays so much lighter than the source was.
+// Fractions of the share.
+constexpr double kStep = kEvenTolerance / 2;  // minimum target size of a migration
+constexpr double kWorthwhile = 0.01;  // Smaller migrations are skipped.
+constexpr double kMargin = 0.02;  // The target stays this much lighter than the source was.
 
 double WeightOf(uint64_t bytes, uint64_t slots = 1) {
   return static_cast<double>(bytes) + kSlotWeight * static_cast<double>(slots);
@@ -31,7 +31,7 @@ double WeightOf(uint64_t bytes, uint64_t slots = 1) {
 struct Weighed {
   const ShardLoad* shard = nullptr;
   double weight = 0;
-  double excess = 0;  // The weight is so far above the shard's aim. It is negative below the aim.
+  double excess = 0;  // weight above the shard's aim; negative if below
 };
 
 struct Scale {
@@ -73,7 +73,7 @@ bool Touches(const SlotRange& range, const SlotSet& slots) {
 }
 
 struct Limits {
-  double wanted = 0;  // The chosen slots should weigh about this much.
+  double wanted = 0;  // approximate weight to pick
   double weight_min = 0;
   double weight_max = 0;
   uint64_t bytes_max = 0;   // Only a migration of one slot may be larger.
@@ -92,9 +92,9 @@ class SlotPicker {
   SlotPicker(const SlotSizes& source, const SlotSet& target, const Limits& limits)
       : source_(source), target_(target), limits_(limits) {}
 
-  // Returns some of `candidates`, which the source owns, or nothing if none fit the limits.
+  // Returns some of `candidates`, which the source owns, or nullopt if none fit the limits.
   std::optional<Picked> Pick(const SlotSet& candidates) const {
-    // Ranges beside the target's come first, and then short ones. Both choices keep the runs few.
+    // Prefer ranges adjacent to the target's, and then short ones, to keep the slot map small.
     std::vector<SlotRange> ranges = candidates.ranges();
     std::ranges::stable_sort(ranges, {}, [this](const SlotRange& range) {
       return std::pair(!Touches(range, target_), range.last - range.first);
@@ -117,7 +117,8 @@ class SlotPicker {
     return nullptr;
   }
 
-  // Takes slots from one end of the range, and skips those that are too large. Returns false if there are enough.
+  // Takes slots from one end of the range, and skips those that are too large. Returns false once
+  // there are enough.
   bool TakeFrom(const SlotRange& range, Picked* picked) const {
     const uint64_t* const sizes = SizesOf(range);
     const uint64_t bytes_max = std::min(limits_.bytes_max, limits_.room_bytes);
@@ -173,7 +174,8 @@ std::optional<Limits> LimitsOf(const Weighed& source, const Weighed& target, dou
                                bool patient, uint64_t bytes_max) {
   const double need = std::min(source.excess, -target.excess);
   const double step = kStep * share;
-  // A cache cannot evict the keys that are still arriving. Small steps leave it a choice of the least useful keys.
+  // A cache cannot evict keys that are still arriving. Small steps let it evict the least useful
+  // keys.
   if (target.shard->cache) bytes_max = std::min(bytes_max, target.shard->room_bytes / 4);
   Limits limits{.bytes_max = bytes_max, .room_bytes = target.shard->room_bytes};
   if (source.shard->draining) {
@@ -188,7 +190,7 @@ std::optional<Limits> LimitsOf(const Weighed& source, const Weighed& target, dou
     limits.weight_min = std::min(kWorthwhile * share, static_cast<double>(bytes_max) / 2);
     limits.weight_max = source.weight - target.weight - kMargin * share;
   }
-  // After a failure, half as much is tried. This isolates a slot that cannot move.
+  // Halve the amount after each failure, which isolates a slot that cannot move.
   if (const int failures = source.shard->failures; failures > 0) {
     limits.wanted = std::ldexp(std::min(limits.wanted, WeightOf(bytes_max, source.shard->slots)),
                                -std::min(failures, kHalvingsMax));

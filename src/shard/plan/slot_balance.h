@@ -17,22 +17,22 @@
 
 namespace kiwi::shard {
 
-// Describes one shard. The first three numbers cover the slots that it owns.
+// One shard. The first three numbers cover the slots that it owns.
 struct ShardLoad {
   ShardId id = kNoShard;
   uint64_t slots = 0;
   uint64_t bytes = 0;
   uint64_t largest_slot_bytes = 0;
   uint64_t room_bytes = 0;
-  bool cache = false;  // It evicts keys for new ones, so it has the same room for each migration.
+  bool cache = false;  // Evicts keys for new ones, so it has the same room for each migration.
   SlotSet owned;
-  const SlotSizes* sizes = nullptr;  // It is null if they are unknown, and else lists `owned`.
+  const SlotSizes* sizes = nullptr;  // the sizes of `owned`; null if unknown
   bool draining = false;
-  bool busy = false;  // It migrates or rests, and will be available soon.
+  bool busy = false;  // Migrating or cooling down, and available again soon.
   bool gives = true;
   bool takes = true;
-  int failures = 0;  // So many of its migrations have failed in a row.
-  SlotSet refused;   // These slots move only if no others can.
+  int failures = 0;  // consecutive failed migrations
+  SlotSet refused;  // slots that move only if no others can
 };
 
 struct SlotChoice {
@@ -40,12 +40,12 @@ struct SlotChoice {
   ShardId needs_sizes = kNoShard;  // The choice depends on the sizes of this shard's slots.
 };
 
-// Returns true if a draining shard has slots, or another one is further than `tolerance` from its aim. The
-// tolerance is a fraction of the share.
+// Returns true if a draining shard has slots, or another shard is further than `tolerance` from its
+// target weight. The tolerance is a fraction of the share.
 bool IsUneven(const std::vector<ShardLoad>& shards, double tolerance);
 
-// Chooses the next migration that brings the shards within kEvenTolerance. It has at most `bytes_max` bytes,
-// unless it has only one slot.
+// ChooseMigration chooses the next migration that brings the shards within kEvenTolerance. It has
+// at most `bytes_max` bytes, unless it has only one slot.
 inline constexpr double kEvenTolerance = 0.05;
 SlotChoice ChooseMigration(const std::vector<ShardLoad>& shards, uint64_t bytes_max);
 

@@ -15,21 +15,21 @@
 namespace kiwi::shard {
 
 struct Policy {
-  int64_t dead_ms = 600'000;  // A member is replaced once nobody has heard it for so long.
-  int64_t ill_ms = 30'000;    // A leader hands over once it has been ill for so long.
-  int64_t rest_ms = 10'000;   // A shard rests so long after an action, and longer after failures.
+  int64_t dead_ms = 600'000;  // A member is replaced once it has been silent for this long.
+  int64_t ill_ms = 30'000;  // A leader hands over once it has been ill for this long.
+  int64_t rest_ms = 10'000;  // cooldown of a shard after an action; longer after failures
   uint64_t migration_bytes = uint64_t{1} << 30;  // Only a single slot may exceed this size.
 };
 
-// A node answers this when it is asked whether it could be a spare.
+// A node's answer when asked whether it could be a spare.
 struct SpareState {
-  std::string refusal;  // It says why the node cannot join a shard now, or is empty.
+  std::string refusal;  // why the node cannot join a shard now, or empty
   Vitals vitals;
 
   static auto Fields(auto& s) { return std::tie(s.refusal, s.vitals); }
 };
 
-// Lists the slots that a shard owns, and their sizes in the same order.
+// The slots that a shard owns, and their sizes in the same order.
 struct SlotSizes {
   SlotSet slots;
   std::vector<uint64_t> bytes;
@@ -38,13 +38,13 @@ struct SlotSizes {
   static auto Fields(auto& s) { return std::tie(s.slots, s.bytes); }
 };
 
-// Holds what the first shard's leader knows at one moment.
+// The knowledge of the first shard's leader at one moment.
 struct Snapshot {
-  int64_t now_ms = 0;  // This is a monotonic time.
+  int64_t now_ms = 0;  // monotonic
   Directory directory;
   std::vector<ReceivedReport> reports;
-  std::map<Address, SpareState> spares;  // It lacks the spares that have not been asked yet.
-  std::map<ShardId, SlotSizes> sizes;    // It has only the shards that a plan has asked for.
+  std::map<Address, SpareState> spares;  // only those that have been asked
+  std::map<ShardId, SlotSizes> sizes;  // only shards that a plan has asked for
 };
 
 // The numbers are part of the wire format. The first five kinds are the steps of a replacement.
@@ -64,9 +64,9 @@ inline constexpr std::string_view kActionNames[] = {
 
 struct Action {
   ActionKind kind = ActionKind::kMigrate;
-  ShardId shard = kNoShard;  // This shard's leader carries the action out.
-  // The plan assumes that the shard has these nodes. Its leader refuses the action otherwise. Migrations leave
-  // the list empty.
+  ShardId shard = kNoShard;  // whose leader carries out the action
+  // The members that the plan assumes. The shard's leader refuses the action if they differ. Empty
+  // for migrations.
   std::vector<uint64_t> members;
   uint64_t node = 0;
   uint64_t successor = 0;
@@ -74,7 +74,7 @@ struct Action {
   ShardId target = kNoShard;
   SlotSet slots;
   uint64_t bytes = 0;
-  std::string description;  // It tells people what is done, and why.
+  std::string description;  // for people: what is done, and why
 
   std::string_view name() const { return kActionNames[static_cast<size_t>(kind)]; }
   bool Valid() const { return kind <= ActionKind::kMigrate; }

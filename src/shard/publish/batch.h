@@ -1,5 +1,7 @@
-// The request of Method::kPublish is a PublishHead, followed by the messages. Each is a channel and a text, both
-// length-prefixed.
+// Relays published messages to the other shards (README.md).
+//
+// The request of Method::kPublish is a PublishHead, followed by the messages. Each is a channel and
+// a text, both length-prefixed.
 #pragma once
 
 #include <cstddef>
@@ -11,18 +13,19 @@
 namespace kiwi::shard {
 
 struct PublishHead {
-  // These three name the process in which the messages were published. `run` is random.
+  // These three identify the publishing process. `run` is random.
   ShardId shard = kNoShard;
   uint64_t node = 0;
   uint64_t run = 0;
-  // It rises with each batch of the run, and stays the same when one is repeated.
+  // Increases with each batch of the run. A repeated batch keeps its number.
   uint64_t number = 0;
   bool passed_on = false;  // A member of the receiver's own shard has sent the batch.
 
   static auto Fields(auto& h) { return std::tie(h.shard, h.node, h.run, h.number, h.passed_on); }
 };
 
-// A batch takes no further message once it has this size. The transport's thread delivers it in one go.
+// A batch takes no further message once it has this size. The transport's thread delivers it
+// without a break.
 inline constexpr size_t kPublishBatchBytes = 64 << 10;
 
 // Returns how long a node may take to confirm a batch of this size.

@@ -20,7 +20,7 @@ bool Outbox::Add(std::shared_ptr<const Parcel> parcel) {
 
 uint64_t Outbox::Expire(int64_t now_ms) {
   uint64_t dropped = 0;
-  // A batch may have arrived, so none of its messages may get another number.
+  // A sent batch may have arrived, so drop it whole instead of rebatching its messages.
   while (!empty() && now_ms - parcels_.front()->born_ms > kAgeMsMax)
     dropped += batch_ != nullptr ? PopBatch() : PopParcel();
   return dropped;

@@ -1,4 +1,3 @@
-// Holds the published messages that one shard has not confirmed yet. The class is not thread-safe.
 #pragma once
 
 #include <cstddef>
@@ -11,9 +10,9 @@
 
 namespace kiwi::shard {
 
-// These messages were published at about the same time. All outboxes share them.
+// Messages that were published at about the same time. Shared by all outboxes.
 struct Parcel {
-  std::string bytes;  // They are encoded as in a batch.
+  std::string bytes;  // encoded as in a batch
   uint64_t count = 0;
   int64_t born_ms = 0;
 };
@@ -27,12 +26,12 @@ class Outbox {
 
   // Returns false if the outbox is full.
   bool Add(std::shared_ptr<const Parcel> parcel);
-  // Drops the messages that are too old, and returns their number. No batch may be on its way.
+  // Drops the messages that are too old, and returns their number. No batch may be in flight.
   uint64_t Expire(int64_t now_ms);
   bool empty() const { return parcels_.empty(); }
 
-  // Returns the batch that has not been confirmed. If there is none, it makes one of the oldest messages, and
-  // raises `head->number` for it. The outbox must not be empty.
+  // Returns the unconfirmed batch. If there is none, builds one from the oldest messages, and
+  // increments `head->number` for it. The outbox must not be empty.
   std::shared_ptr<const std::string> Batch(PublishHead* head);
   // Forgets the batch and its messages, and returns their number.
   uint64_t PopBatch();
@@ -43,7 +42,7 @@ class Outbox {
   std::deque<std::shared_ptr<const Parcel>> parcels_;
   size_t bytes_ = 0;
   std::shared_ptr<const std::string> batch_;
-  size_t batched_ = 0;  // The batch has this many of the first parcels.
+  size_t batched_ = 0;  // leading parcels that are in batch_
 };
 
 }  // namespace kiwi::shard

@@ -11,7 +11,7 @@ namespace kiwi::shard {
 namespace {
 
 constexpr size_t kPublishersMax = 16384;
-// A member that cannot be reached is left out for this long, so that not every batch tries to connect.
+// An unreachable member is skipped for this long, so that not every batch tries to connect.
 constexpr int64_t kSkipMemberMs = 50;
 
 }  // namespace

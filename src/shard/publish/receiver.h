@@ -1,4 +1,3 @@
-// Delivers the messages of other shards to this node's clients, and passes them on to the other members.
 #pragma once
 
 #include <cstdint>
@@ -16,7 +15,8 @@
 
 namespace kiwi::shard {
 
-// Only the transport's thread uses the object.
+// Delivers the messages of other shards to this node's clients, and passes them on to the other
+// members. Transport's thread only.
 class PublishReceiver {
  public:
   // Create the receiver before the transport starts. `pubsub` must outlive it.
@@ -24,14 +24,14 @@ class PublishReceiver {
 
  private:
   Result<std::string> OnBatch(std::string_view request);
-  // Notes the batch. Returns false if this one or a later one has been here before.
+  // Records the batch. Returns false if this one or a later one has already arrived.
   bool IsNew(const PublishHead& head);
   void PassOn(PublishHead head, std::string_view messages, uint64_t count);
 
   const LocalShard local_;
   pubsub::Pubsub& pubsub_;
-  std::map<std::pair<ShardId, uint64_t>, PublishHead> last_;  // The keys are shard and node.
-  std::map<Address, int64_t> skipped_until_ms_;               // These members are unreachable.
+  std::map<std::pair<ShardId, uint64_t>, PublishHead> last_;  // by shard and node
+  std::map<Address, int64_t> skipped_until_ms_;  // unreachable members
 };
 
 }  // namespace kiwi::shard

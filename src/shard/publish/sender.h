@@ -1,4 +1,3 @@
-// Sends the messages that are published on this node to one node of each other shard.
 #pragma once
 
 #include <atomic>
@@ -19,7 +18,7 @@
 
 namespace kiwi::shard {
 
-// The class is thread-safe.
+// Sends the messages that are published on this node to one node of each other shard. Thread-safe.
 class PublishSender {
  public:
   // Create the sender before the node starts. `pubsub` must outlive it.
@@ -33,8 +32,8 @@ class PublishSender {
     Outbox outbox;
     uint64_t node = 0;  // Batches go to this node for as long as it confirms them.
     bool sending = false;
-    size_t failures = 0;   // These attempts have failed in a row.
-    int64_t retry_ms = 0;  // The next attempt waits until then.
+    size_t failures = 0;  // consecutive
+    int64_t retry_ms = 0;  // earliest time of the next attempt
   };
 
   void Pass(std::string_view channel, std::string_view message);
@@ -48,13 +47,13 @@ class PublishSender {
 
   const LocalShard local_;
   pubsub::Pubsub& pubsub_;
-  std::atomic<bool> active_{false};  // It is true if there are other shards.
+  std::atomic<bool> active_{false};  // True if there are other shards.
 
   Mutex mu_;
   std::vector<Parcel> fresh_ KIWI_GUARDED_BY(mu_);
   size_t fresh_bytes_ KIWI_GUARDED_BY(mu_) = 0;
 
-  // Only the sender's thread uses these.
+  // Sender's thread only.
   PublishHead head_;
   std::map<ShardId, Target> targets_;
 

@@ -11,7 +11,7 @@
 namespace kiwi::shard {
 namespace {
 
-// A wait of this length outlasts an election.
+// Long enough for an election.
 constexpr int64_t kPatienceMs = 4000;
 constexpr int64_t kQuestionTimeoutMs = 1000;
 constexpr int64_t kQuestionPauseMsMax = 50;

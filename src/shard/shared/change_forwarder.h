@@ -1,4 +1,3 @@
-// Passes the changes of this node's clients to the first shard, and waits until they hold everywhere.
 #pragma once
 
 #include <cstdint>
@@ -12,7 +11,8 @@
 
 namespace kiwi::shard {
 
-// The class is thread-safe. It works on the threads of its callers.
+// Passes the changes of this node's clients to the first shard, and waits until all shards have
+// them. Thread-safe; runs on its callers' threads.
 class ChangeForwarder final : public commands::SharedView {
  public:
   explicit ChangeForwarder(const LocalShard& local) : local_(local) {}

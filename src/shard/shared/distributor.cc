@@ -69,7 +69,7 @@ void Distributor::OnChange(const std::string& request, const Bus::Reply& reply) 
   local_.node->WakeLog();
 }
 
-// A shard that has not checked in takes no copy, which would hide that it is behind.
+// A shard that has not checked in accepts no copy, because that would hide that it is behind.
 void Distributor::OnCopy(const std::string& request, const Bus::Reply& reply) {
   const Result<SharedCopy> copy = DecodeMessage<SharedCopy>(request);
   const auto done = [this, reply](const Status& status) {
@@ -119,7 +119,7 @@ bool Distributor::RenewSnapshot() {
   return true;
 }
 
-// Sends a shard the state if it lacks it, or else asks for its version from time to time.
+// Sends the state to a shard that lacks it, and otherwise polls the shard's version.
 void Distributor::Visit(ShardId shard) {
   bool sends = false;
   {
@@ -143,7 +143,7 @@ void Distributor::OnAnswer(ShardId shard, bool sent, const Result<uint64_t>& ver
   Peer& peer = peers_[shard];
   peer.calling = false;
   peer.version = version.ok() ? std::optional(*version) : std::nullopt;
-  // Each copy that a shard refuses has passed through its log.
+  // Retry a refused copy slowly, because each attempt passes through the shard's log.
   const bool refused = sent && version.status().code() == StatusCode::kInvalidArgument;
   peer.next_call_ns =
       local_.clock->MonotonicNs() + (version.ok() || refused ? kRecheckPauseNs : kRetryPauseNs);

@@ -1,5 +1,4 @@
-// Runs on the first shard's leader. It logs the changes of the shared state, and keeps the copies of all other
-// shards up to date. The leaders of the other shards log the copies.
+// Keeps users, functions and settings equal on all shards (README.md).
 #pragma once
 
 #include <cstdint>
@@ -14,10 +13,11 @@
 
 namespace kiwi::shard {
 
-// The class is thread-safe.
+// On the first shard's leader, logs the changes of the shared state, and sends copies to all other
+// shards. On their leaders, logs those copies. Thread-safe.
 class Distributor {
  public:
-  // Create it before the node starts.
+  // Create before the node starts.
   explicit Distributor(const LocalShard& local);
 
   Status Start();
@@ -48,7 +48,7 @@ class Distributor {
   void OnAnswer(ShardId shard, bool sent, const Result<uint64_t>& version);
 
   const LocalShard local_;
-  Snapshot snapshot_;  // Only the thread uses it.
+  Snapshot snapshot_;  // Distributor's thread only.
   mutable Mutex mu_;
   std::map<ShardId, Peer> peers_ KIWI_GUARDED_BY(mu_);
   size_t state_bytes_ KIWI_GUARDED_BY(mu_) = 0;

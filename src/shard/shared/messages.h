@@ -1,4 +1,3 @@
-// The requests and replies by which shards share their state (docs/formats.md, "Shards").
 #pragma once
 
 #include <cstdint>
@@ -9,16 +8,18 @@
 
 namespace kiwi::shard {
 
-// Method::kSharedChange takes a commands::SharedChange, and replies with this.
+// The messages by which shards share their state (docs/formats.md, "Shards"):
+// - Method::kSharedChange takes a commands::SharedChange, and replies with a SharedChangeReply.
+// - Method::kSharedLacking takes a version, and replies with the shards that may lack it.
+// - Method::kSharedCopy takes a SharedCopy, and replies with the shard's resulting version. A copy
+//   of version 0 only asks for that.
 struct SharedChangeReply {
-  std::string reply;     // It is empty if the user has changed.
-  uint64_t version = 0;  // The first shard had this version afterwards.
+  std::string reply;  // empty if the user has changed
+  uint64_t version = 0;  // the first shard's version afterwards
 
   static auto Fields(auto& r) { return std::tie(r.reply, r.version); }
 };
 
-// Method::kSharedLacking takes a version, and replies with a vector of the shards that may lack it.
 
-// Method::kSharedCopy takes a SharedCopy, and replies with the version that the shard has then. Version 0 only asks.
 
 }  // namespace kiwi::shard
