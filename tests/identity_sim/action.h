@@ -1,4 +1,4 @@
-// What happens to a cluster, as data that can be printed and replayed.
+// Actions on a cluster, as data that can be printed and replayed.
 #pragma once
 
 #include <array>
@@ -11,9 +11,10 @@
 
 namespace kiwi::identity::sim {
 
-// As the machine `a`: each one for a fault, the layout's founders for create, or any with a leader for other commands.
+// A value of the machine `a`: all machines for a fault, the layout's founders for create, and any
+// machine with a leader for other commands.
 inline constexpr int kAll = -1;
-// As the machine `a` of a fault: those of a shard.
+// A value of the machine `a` in a fault: all machines of a shard.
 constexpr int AllOf(int shard) { return kAll - shard; }
 
 enum class Verb : uint8_t {
@@ -45,13 +46,13 @@ inline constexpr std::array<std::string_view, 22> kVerbs = {
     "put-back", "clone",   "reuse",   "arrive", "backup", "create", "job",       "add",
     "remove",   "replace", "recover", "advice", "move",   "users"};
 
-// What goes wrong at one request of a command.
+// A failure at one request of a command.
 enum class Slip : uint8_t {
   kNone,
   kStop,  // The command ends before it.
   kLate,  // The command ends, and the request arrives with kArrive.
   kLose,  // Its reply is lost.
-  kHeal,  // The cut ends, and the servers work, before it.
+  kHeal,  // The cut ends, and the servers run, before the request.
 };
 inline constexpr int kSlips = 5;
 
@@ -62,7 +63,7 @@ struct Action {
   int a = kAll;
   int b = 0;
   int c = kNobody;
-  int rounds = kUntilRest;  // For which the servers work afterwards.
+  int rounds = kUntilRest;  // Rounds that the servers run afterwards.
   Slip slip = Slip::kNone;
   int slip_at = 0;  // Counts the requests other than Hello.
 

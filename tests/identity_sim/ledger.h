@@ -1,4 +1,4 @@
-// The checks of what is acknowledged and lost. README.md states the invariants and their limits.
+// Checks of acknowledged and lost writes. README.md states the invariants and their limits.
 #pragma once
 
 #include "identity/recovery.h"

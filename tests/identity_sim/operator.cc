@@ -237,7 +237,7 @@ raft::Membership Operator::SurveyShards(int machine) {
   return group;
 }
 
-// Whoever follows advice names other shards as lost if nothing else helps.
+// An operator who follows advice names other shards as lost if nothing else helps.
 Result<shard::GenerationStart> Operator::PlanStart(const raft::Membership& group) {
   Result<shard::GenerationStart> start = shard::PlanGeneration(group, answering_, stored_, {});
   if (!start.ok() && action_.verb == Verb::kAdvice) {
@@ -400,7 +400,7 @@ void Operator::Act() {
 // Returns a machine that should serve and does not, or kNobody. It prefers one with advice, from `first` on.
 int FindUnserved(State& state, int first) {
   Servers servers(state);
-  // Only its operator can tell to which of two clusters a node belongs that does not know it.
+  // Only an operator can tell to which of two clusters a node belongs that does not know it itself.
   std::set<uint64_t> clusters;
   for (const Machine& machine : state.machines) clusters.insert(machine.drive.group().cluster_id);
   clusters.erase(0);

@@ -236,7 +236,7 @@ bool Servers::Elect(int candidate) {
   return true;
 }
 
-// Connects the members, tells those that are no more, and promotes a learner or stores a new address.
+// Connects the members, notifies removed ones, and promotes a learner or stores a new address.
 bool Servers::Lead(int leader) {
   bool changed = false;
   for (int m = 0; m < state_.size(); ++m) {
@@ -272,7 +272,7 @@ bool Servers::Lead(int leader) {
 
 void Servers::Write(int leader, int slot) {
   if (!CheckService(state_, leader, slot) || state_.writes.size() == kWritesMax) return;
-  // A write shows nothing new if there is one that only the present members have.
+  // A new write adds nothing if there already is one that only the current members have.
   const Log& log = drive(leader).log;
   Writes exclusive = log.writes & state_.owed & state_.writes_in[slot];
   state_.ForEachLog([&](const Log& other) {
@@ -304,7 +304,7 @@ void Servers::Serve() {
   }
 }
 
-// --- identity ---
+// --- Identity ---
 
 Status Servers::Take(int machine, const Ticket& ticket) {
   NodeView self = View(machine);

@@ -1,7 +1,9 @@
-// What the servers do by themselves: they carry out the rules of src/identity, over an abstract model of Raft.
+// The servers' automatic behaviour: they carry out the rules of src/identity, over an abstract
+// model of Raft.
 //
-// A group commits at once on all connected members, if a majority of its voters is among them. A member is connected only
-// with the disk that the leader's membership names, and in the same generation.
+// A group commits at once on all connected members, if a majority of its voters is among them. A
+// member is connected only with the disk that the leader's membership names, and in the same
+// generation.
 #pragma once
 
 #include <span>
@@ -23,7 +25,8 @@ class Servers {
   // Returns true if both are up, and on the same side of the cut.
   bool Reaches(int from, int to) const;
   NodeView View(int machine) const;
-  // Returns what the node tells its clients. A member without a leader advises a recovery.
+  // Returns the condition that the node reports to clients. A member without a leader advises a
+  // recovery.
   Condition Describe(int machine);
   Result<std::string> Handle(int machine, const Request& request);
 

@@ -16,7 +16,7 @@ using shard::ShardState;
 using shard::StepKind;
 using Verdict = identity::State;
 
-// Sums up what a round can change.
+// Summarises the state that a round can change.
 uint64_t Progress(const State& state) {
   uint64_t sum = state.parents.size();
   for (const Machine& m : state.machines)
@@ -141,7 +141,7 @@ void Shards::ChangeUsers() {
   }
 }
 
-// --- checking in ---
+// --- Checking in ---
 
 shard::Standing Shards::Present(int leader) const {
   const Machine& m = state_.machines[leader];
@@ -216,7 +216,7 @@ Condition Shards::Testify(int witness, int leader) {
   return verdict;
 }
 
-// --- migrating ---
+// --- Migrating ---
 
 Status Shards::Send(int leader, const shard::Step& step) {
   const ShardState& own = *log(leader).shard;
@@ -264,7 +264,7 @@ void Shards::WatchImport(int leader) {
     (void)Apply(leader, shard::Step{StepKind::kGiveUp, *import});
 }
 
-// --- rounds ---
+// --- Rounds ---
 
 bool Shards::Work() {
   const uint64_t before = Progress(state_);

@@ -1,5 +1,5 @@
-// What the leaders of shards do by themselves: they carry out the rules of src/shard/core. They check in, act as witnesses,
-// exchange directories and users, and migrate slots.
+// The automatic behaviour of shards' leaders: they carry out the rules of src/shard/core. They
+// check in, act as witnesses, exchange directories and users, and migrate slots.
 #pragma once
 
 #include "identity/condition.h"
@@ -23,7 +23,7 @@ class Shards {
 
   // Makes shards of the layout's other machines, and spreads the slots. Shard 1 must run.
   void Found();
-  // Both return true if they have changed anything. Work is what happens at once, and Gossip what happens periodically.
+  // Both return true if they have changed anything. Work is immediate, and Gossip is periodic.
   bool Work();
   bool Gossip();
   void CheckRest();

@@ -146,7 +146,7 @@ uint64_t State::Fingerprint() const {
     logs.push_back(&log);
     sets.push_back(&log.writes);
   });
-  // Writes with the same holders fare alike.
+  // Writes with the same holders are equivalent.
   std::vector<uint64_t> kinds;
   for (size_t w = 0; w < writes.size(); ++w) {
     if (!owed[w]) continue;

@@ -54,7 +54,7 @@ struct Log {
   size_t tip = 0;            // The last committed entry, in State::parents.
   Writes writes;
   std::shared_ptr<const shard::ShardState> shard;  // Null in a cluster without shards.
-  uint64_t users = 0;                              // Their version.
+  uint64_t users = 0;  // version of the users
 };
 
 // A data directory.
@@ -72,7 +72,7 @@ struct Drive {
   std::optional<Log> staged;
 
   // Only the checks use these.
-  Writes stored;  // All that it has acknowledged, even if damage has taken it since.
+  Writes stored;  // All writes that it has acknowledged, even if damage has lost them since.
   bool was_barred = false;
   bool copy = false;  // It was put back or cloned, and no leader has brought it up to date.
 
@@ -120,7 +120,8 @@ struct Generation {
   uint64_t id = 0;
   bool born = false;    // A disk has taken the record.
   bool copied = false;  // A copy of a disk has decided something in it.
-  // What the plan of a recovery has promised: these writes, and all of the generations up to `lossless_up_to`.
+  // The promise of a recovery's plan: these writes, and all of the generations up to
+  // `lossless_up_to`.
   Writes promised;
   uint64_t lossless_up_to = 0;
 };

@@ -41,7 +41,7 @@ bool Simulation::migrating() const {
                              [](const Shard& shard) { return shard.now().state.migrating(); });
 }
 
-// --- logs and the network ---
+// --- Logs and the network ---
 
 Status Simulation::Apply(ShardId id, const Step& step, const Chunk& chunk) {
   Shard& shard = At(id);
@@ -90,7 +90,7 @@ void Simulation::Deliver() {
   delivery.run();
 }
 
-// --- clients and background work ---
+// --- Clients and background work ---
 
 void Simulation::Write() {
   const int key = static_cast<int>(random_.Below(kKeys));
@@ -139,7 +139,7 @@ void Simulation::Request(ShardId source, ShardId target) {
   (void)Apply(source, {StepKind::kEnqueue, {.target = target, .slots = slots}}, {});
 }
 
-// --- leaders ---
+// --- Leaders ---
 
 void Simulation::Lead(ShardId id) {
   Shard& shard = At(id);
@@ -217,7 +217,7 @@ void Simulation::End(Attempt& attempt, const Status& status) {
                         attempt.chunks.size());
 }
 
-// --- runs ---
+// --- Runs ---
 
 void Simulation::Advance() {
   ++now_ms_;

@@ -58,7 +58,7 @@ class Simulation {
  private:
   static constexpr int kSlots = 4;
   static constexpr int kKeys = 2 * kSlots;
-  using Values = std::array<uint64_t, kKeys>;  // A missing key has the value 0.
+  using Values = std::array<uint64_t, kKeys>;  // 0: a missing key
 
   // The state after some entry of a shard's log.
   struct Replica {
@@ -76,10 +76,10 @@ class Simulation {
     Migration named;
     bool deposed = false;
     ExportDriver driver;
-    std::optional<ExportDriver::Action> action;  // It is under way.
+    std::optional<ExportDriver::Action> action;  // in progress
     uint64_t actions = 0;                        // Replies to earlier actions are ignored.
     std::set<int> unsent;
-    std::optional<std::set<int>> changed = std::set<int>();  // It is nullopt after a flush.
+    std::optional<std::set<int>> changed = std::set<int>();  // nullopt after a flush
     std::vector<Chunk> chunks;
   };
   struct Shard {

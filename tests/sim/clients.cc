@@ -49,7 +49,7 @@ void Simulation::ClientStep(uint32_t client) {
   }
 }
 
-// The answer to an earlier operation no longer interests its client.
+// Ignores answers to a client's earlier operations.
 void Simulation::ClientDone(size_t client, uint64_t sequence) {
   Client& c = clients_[client];
   if (!c.busy || c.sequence != sequence) return;
@@ -129,8 +129,7 @@ void Simulation::Read(uint32_t client, Node& node) {
   AfterStep(node);
 }
 
-// Who reads from whoever believes to lead, all the time: a lease that lasts too long is seen only in
-// a short moment.
+// Reads continually from any node that holds a lease, because an overlong lease shows only briefly.
 void Simulation::ProbeLease(Node& node) {
   if (!node.raw->LeaseReadAllowed() || node.machine.applied < node.raw->commit_index()) return;
   const uint64_t key = random_.Below(kKeys);

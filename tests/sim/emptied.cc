@@ -1,6 +1,6 @@
-// A member whose disk is emptied: all that it acknowledged and voted is gone. As the transport does it,
-// nobody hears it before the membership says that it has begun a new log. An operator, or the leader,
-// lets it back in as a learner, and it votes once it has caught up.
+// Simulates a member whose disk is emptied, and so loses its acknowledgements and votes. As with
+// the real transport, no node hears it until the membership names its new log. An operator or the
+// leader readmits it as a learner, and it votes once it has caught up.
 #include <algorithm>
 
 #include "raft/core/core.h"
@@ -13,12 +13,12 @@ using raft::ConfChange;
 using raft::ConfChangeType;
 
 bool Simulation::Accepts(const Node& node, const Node& peer) {
-  if (!node.up) return true;  // it will be asked later
+  if (!node.up) return true;  // checked again later
   const raft::Membership& own = node.raw->membership();
   const raft::Member* const known = own.Find(peer.id);
   if (known == nullptr || known->incarnation == 0 || known->incarnation == peer.log_id) return true;
   if (!peer.up) return false;
-  // This node may be behind: then only the peer can tell it what has changed.
+  // This node may be behind, and then only the peer can tell it what has changed.
   const raft::Membership& newer = peer.raw->membership();
   const raft::Member* const self = newer.Find(peer.id);
   return newer.index > own.index && self != nullptr && self->incarnation == peer.log_id;
@@ -26,7 +26,7 @@ bool Simulation::Accepts(const Node& node, const Node& peer) {
 
 void Simulation::EmptyDisk(Node& node) {
   if (emptied_ != raft::kNoNode) return;
-  // Whoever has not heard of the last change yet may need this very node.
+  // A node that has not seen the last change may still need this node.
   for (const auto& each : nodes_) {
     if (!each->up || each->raw->membership().voters.empty()) return;
     if (!Affordable(each->raw->membership(), node.id)) return;
@@ -64,7 +64,7 @@ void Simulation::LetBackIn() {
   AfterStep(*leader);
 }
 
-// At the end: who is not back by then stays out.
+// At the end of a run, excludes an emptied node that has not returned.
 void Simulation::LeaveOutEmptied() {
   if (emptied_ == raft::kNoNode) return;
   Node& node = *Find(emptied_);

@@ -55,13 +55,13 @@ std::string History::Check() const {
     for (const Op& op : ops_) {
       if (op.key != key) continue;
       if (op.failed) {
-        // It was answered with a definite error, so nobody may see it.
+        // The write got a definite error, so no read may see it.
         if (op.write && seen.contains(op.value)) {
           return "a write that certainly failed was read: value " + std::to_string(op.value);
         }
         continue;
       }
-      // Without an answer: a read tells nothing; a write that nobody saw may as well not be.
+      // Unanswered reads, and unanswered writes that no read saw, constrain nothing.
       if (op.end == Op::kNever && (!op.write || !seen.contains(op.value))) continue;
       ops.push_back(op);
     }

@@ -1,5 +1,5 @@
-// What the clients saw, and whether one order of all operations explains it: linearizability,
-// checked key by key (testing/linearizability.h).
+// The operations that clients saw, and a check of their linearizability, key by key
+// (testing/linearizability.h).
 #pragma once
 
 #include <cstdint>
@@ -28,14 +28,14 @@ class History {
   const Op& op(size_t i) const { return ops_[i]; }
   size_t size() const { return ops_.size(); }
 
-  // Empty, or what no order explains.
+  // Returns an empty string, or a description of the violation.
   std::string Check() const;
 
  private:
   std::vector<Op> ops_;
 };
 
-// Of one key; failed operations are not among them.
+// `ops` are those of one key, without the failed ones.
 bool IsLinearizable(const std::vector<Op>& ops);
 
 }  // namespace kiwi::sim

@@ -1,5 +1,5 @@
-// The host of one node: it does what a production host does (core.h), in every order that the
-// contract allows, and dies at every point of it.
+// The host of one simulated node. It follows the contract of core.h in every order that it allows,
+// and may crash at any point.
 #include <algorithm>
 #include <cmath>
 
@@ -161,7 +161,7 @@ void Simulation::CrashNode(Node& node, bool restart, bool loses_end) {
   }
 }
 
-// The disk refused: the node stops at once and promises nothing.
+// Stops the node at once after a disk error.
 void Simulation::Halt(Node& node) { CrashNode(node, true); }
 
 bool Simulation::CrashPoint(Node& node, uint64_t* counter) {
@@ -277,7 +277,7 @@ void Simulation::Pump(Node& node) {
   ScheduleFetch(node);
 }
 
-// What is handed out to be applied is durable here.
+// Checks that entries handed out for applying are durable on this node.
 void Simulation::CheckHandedOut(Node& node, const Ready& ready) {
   for (const Entry& e : ready.committed_entries) {
     const auto term = node.log->TermAt(e.index);
@@ -288,7 +288,7 @@ void Simulation::CheckHandedOut(Node& node, const Ready& ready) {
   }
 }
 
-// What leaves the node is true after a crash.
+// Checks that an outgoing message stays true after a crash.
 void Simulation::CheckPromise(Node& node, const Message& m) {
   const raft::HardState& hard = node.log->hard_state();
   bool kept = true;
@@ -309,7 +309,7 @@ void Simulation::CheckPromise(Node& node, const Message& m) {
   }
 }
 
-// Log matching: each entry is made once, behind one other entry.
+// Checks log matching: each entry is created once, after one predecessor.
 void Simulation::CheckAppended(const Node& node, const Ready& ready) {
   if (ready.entries.empty()) return;
   auto previous = node.raw->log().TermAt(ready.entries.front().index - 1);
@@ -376,7 +376,7 @@ void Simulation::OnSynced(Node& node) {
     ++report_.fsync_failures;
     return Halt(node);
   }
-  // One sync for all that has gathered, or for a part of it.
+  // One sync covers all pending batches, or some of them.
   size_t count = Rare(3) ? 1 + random_.Below(node.batches.size()) : node.batches.size();
   std::vector<Message> messages;
   uint64_t number = 0;
@@ -482,7 +482,7 @@ void Simulation::OnCheckpointed(Node& node) {
     const LogIndex keep = random_.Below(6);
     batch.compact_to = meta.index > keep ? meta.index - keep : 0;
   }
-  // The record lies behind what is not synced yet; nothing of that is promised by this sync.
+  // The record follows unsynced batches, for which this sync promises nothing.
   node.disk.SyncTo(node.disk.Write(batch));
   node.log->Apply(batch);
 }

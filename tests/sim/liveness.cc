@@ -1,6 +1,6 @@
-// Safety alone is easily had by doing nothing. At the end of each run a core of nodes, enough to
-// decide, is restarted and healed, all other nodes stay as they are, out of reach; the core must
-// then elect, commit and converge within a bounded number of ticks, and settle every write.
+// Checks liveness, because doing nothing would satisfy safety. At the end of each run a quorum of
+// nodes is restarted and healed, while all others stay unreachable. That quorum must then elect,
+// commit and converge within a bounded number of ticks, and settle every write.
 #include <algorithm>
 
 #include "raft/core/core.h"
@@ -17,8 +17,8 @@ constexpr uint64_t kElectionsMax = 40;  // the bound, in election timeouts
 
 }  // namespace
 
-// Without pre-vote and check-quorum whoever was removed and does not know it may disturb the others
-// for ever (dissertation 4.2.3).
+// Without pre-vote and check-quorum, a node that does not know of its removal may disrupt the
+// others forever (dissertation 4.2.3).
 bool Simulation::Disturbs(const Node& suspect) const {
   if (profile_.core.pre_vote || profile_.core.check_quorum || !suspect.up) return false;
   if (!raft::IsVoter(suspect.raw->membership(), suspect.id)) return false;
@@ -28,7 +28,8 @@ bool Simulation::Disturbs(const Node& suspect) const {
   });
 }
 
-// Whether a node is down, awaits its first membership, or its log holds a membership change that it has not applied yet.
+// Returns true if a node is down, awaits its first membership, or has an unapplied membership
+// change.
 bool Simulation::MembershipMayChange() const {
   return std::any_of(nodes_.begin(), nodes_.end(), [this](const auto& node) {
     if (!node->up || (donated_ && node->raw->membership().voters.empty())) return true;
@@ -48,8 +49,7 @@ std::set<NodeId> Simulation::DrawCore() {
     if (!node->corrupt && !Disturbs(*node)) core.insert(node->id);
   }
   if (damages_ || random_.OneIn(2)) return core;
-  // Leave out as many as every configuration that any node knows of can do without, if none is
-  // about to change.
+  // Unless a change is pending, leave out as many nodes as every known configuration can spare.
   if (MembershipMayChange()) return core;
   for (int i = 0; i < 3; ++i) {
     const NodeId out = 1 + random_.Below(nodes_.size());
@@ -73,7 +73,7 @@ void Simulation::CheckLiveness() {
   const bool lost =
       std::any_of(nodes_.begin(), nodes_.end(), [](auto& n) { return n->log_maybe_truncated; });
   if (lost && (core.size() < nodes_.size() || MembershipMayChange() || !CompleteLogQuorum())) {
-    return;  // an operator's to decide
+    return;  // An operator must decide.
   }
   // An emptied node needs a snapshot, which two voters cannot take before their first commits.
   if (lost && invariants_.CommittedIndex() < 2) return;

@@ -1,7 +1,7 @@
-// kiwi-sim: runs the simulator over many seeds, or replays one.
+// kiwi-sim runs the simulator over many seeds, or replays one.
 //   kiwi-sim --seeds N [--from X] [--events N] [--report] [--twice]   N seeds from X (1) on
 //   kiwi-sim --seed X [--events N] [--trace] [--twice]                one seed
-// With --twice each seed runs twice and must do the same: else no failure could be replayed.
+// With --twice each seed runs twice, and must behave the same, so that failures can be replayed.
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>

@@ -1,6 +1,6 @@
-// kiwi-sim-mutants: switches on one deliberate bug of raft/core/mutants.h after the other and looks
-// for it with the scenarios and with the simulator. A bug that nothing finds means that a fault or a
-// checker is missing: the program then fails.
+// kiwi-sim-mutants enables each deliberate bug of raft/core/mutants.h in turn, and searches for it
+// with the scenarios and the simulator. It fails if a bug goes unnoticed, because then a fault or a
+// checker is missing.
 //   kiwi-sim-mutants [--seeds N] [--only name]
 #include <sys/wait.h>
 #include <unistd.h>
@@ -32,7 +32,7 @@ constexpr Row kRows[] = {
 #undef KIWI_RAFT_MUTANT_ROW
 };
 
-// What a child writes to its pipe: who noticed.
+// The findings that a child process writes to its pipe.
 struct Verdict {
   char scenario[48] = "";
   uint64_t seed = 0;
@@ -45,7 +45,7 @@ void Copy(const std::string& from, char (*to)[N]) {
   std::snprintf(*to, N, "%s", from.c_str());
 }
 
-// In a child: a mutant may well end the process.
+// Runs in a child process, because a mutant may crash it.
 void Hunt(Mutant mutant, uint64_t seeds, int pipe) {
   Verdict verdict;
   const auto tell = [&] {
@@ -62,10 +62,10 @@ void Hunt(Mutant mutant, uint64_t seeds, int pipe) {
   }
   for (verdict.seed = 1; verdict.seed <= seeds; ++verdict.seed) {
     Copy("the process ended", &verdict.violated);
-    tell();  // should the next run end the process
+    tell();  // in case the next run crashes
     kiwi::sim::Simulation simulation(verdict.seed, 5000, false);
     try {
-      alarm(20);  // an endless loop is a finding as well
+      alarm(20);  // An endless loop counts as a finding too.
       simulation.Run();
       kiwi::sim::PoisonCounts counts;
       kiwi::sim::SimulatePoison(verdict.seed, &counts);

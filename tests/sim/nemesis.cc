@@ -1,4 +1,4 @@
-// Faults, and what operators do at the worst moment.
+// Faults, and operators' actions at the worst moments.
 #include <algorithm>
 
 #include "raft/core/core.h"
@@ -132,8 +132,7 @@ void Simulation::Isolate(NodeId id) {
   }
 }
 
-// Both ends notice that a connection broke. This tells them nothing about each other: the next one
-// may carry messages at once.
+// Both ends notice that a connection broke. The next connection may carry messages at once.
 void Simulation::BreakConnection(NodeId a, NodeId b) {
   for (const auto& [at, lost] : {std::pair(a, b), std::pair(b, a)}) {
     if (a != b)
@@ -163,8 +162,8 @@ void Simulation::Flap(NodeId a, NodeId b) {
   }
 }
 
-// While a leader is cut off and may not know it, the others do all to elect another one: they are
-// told to campaign, and perhaps they have just been restarted.
+// While a leader is cut off and may not know it, the others try hard to elect a new one: they are
+// told to campaign, and may just have been restarted.
 void Simulation::Usurp(NodeId id) {
   const bool restarts = profile_.crashes && random_.OneIn(3);
   for (const auto& node : nodes_) {
@@ -236,7 +235,7 @@ void Simulation::CheckpointAll() {
 }
 
 void Simulation::Heal() {
-  if (healing_) return;  // what is out of reach at the end stays so
+  if (healing_) return;  // Unreachable nodes stay so in the healed phase.
   blocked_.clear();
   clogged_.clear();
 }
@@ -254,7 +253,7 @@ const Membership& Simulation::LatestConf() const {
   return *latest;
 }
 
-// Without `extra_loss`, both majorities still have nodes whose disks are whole.
+// Returns true if both majorities still have intact disks without the node `extra_loss`.
 bool Simulation::Affordable(const Membership& conf, NodeId extra_loss) const {
   return raft::QuorumVote(conf, [&](NodeId id) {
            const bool lost =
@@ -313,15 +312,15 @@ void Simulation::TakeCheckpoint(Node& node) {
            static_cast<uint32_t>(node.id - 1));
 }
 
-// Alone a node is trusted whatever it has lost.
+// A sole voter is trusted whatever it has lost.
 void Simulation::CrashMachine(Node& node) {
   if (!node.up) return;
   const bool alone = LatestConf().voters.size() < 2 || node.raw->membership().voters.size() < 2;
   CrashNode(node, true, !alone);
 }
 
-// What a machine's crash takes along matters if hardly anybody else has it, and the leader, which has
-// it all, is out of reach just then.
+// A crash's lost entries matter most if few other nodes have them, and the leader is unreachable
+// just then.
 void Simulation::LoseWithLeader(Node& node) {
   Node* const leader = PickLeader();
   if (leader == nullptr || leader == &node) return CrashMachine(node);
@@ -363,7 +362,7 @@ bool Simulation::CompleteLogQuorum(NodeId extra_loss) const {
          });
 }
 
-// A stored record decays, on one node only and only where a quorum keeps clean copies.
+// Corrupts a stored record, on one node only, and only if a quorum keeps clean copies.
 void Simulation::FlipBit() {
   for (const auto& node : nodes_) {
     if (node->corrupt) return;
@@ -372,7 +371,7 @@ void Simulation::FlipBit() {
   if (conf.voters.size() < 3) return;
   const NodeId id = conf.voters[random_.Below(conf.voters.size())];
   Node& node = *nodes_[id - 1];
-  // A change under way could make this very node indispensable.
+  // A pending change could make this node indispensable.
   for (const auto& each : nodes_) {
     if (each->up && !Affordable(each->raw->membership(), id)) return;
   }
@@ -380,7 +379,7 @@ void Simulation::FlipBit() {
   CrashNode(node, true);
   if (!node.disk.FlipDurableBit(&random_)) return;
   node.corrupt = true;
-  // It does start, and must notice.
+  // It restarts, and must notice the damage.
   RestartNow(node);
 }
 

@@ -1,5 +1,5 @@
-// What a run exercised: counters, summed over runs, each with a floor for a million events. A
-// simulator that stops reaching something proves nothing about it.
+// Counters of the situations that runs have reached, each with a floor per million events. A
+// simulator that stops reaching a situation proves nothing about it.
 #pragma once
 
 #include <array>
@@ -8,7 +8,7 @@
 
 namespace kiwi::sim {
 
-// X(name, floor a million events)
+// X(name, floor per million events)
 #define KIWI_SIM_COUNTERS(X)        \
   X(events, 900000)                 \
   X(messages, 100000)               \
@@ -98,8 +98,8 @@ struct Report {
 
   bool operator==(const Report&) const = default;
   void Add(const Report& other);
-  // A line a counter, with its floor for so many events. With `floors`, below it a counter is marked
-  // and *met becomes false.
+  // Returns a line for each counter, with its floor for this many events. With `floors`, marks the
+  // counters below their floor, and sets *met to false.
   std::string Format(bool floors, bool* met) const;
 };
 

@@ -156,7 +156,7 @@ size_t SimDisk::Write(const DiskBatch& batch) {
 SimDisk::Loss SimDisk::Crash(Random* random) {
   const size_t unsynced = bytes_.size() - synced_;
   if (unsynced == 0) return Loss::kNone;
-  // The ends are as likely as all that lies between.
+  // Keeping nothing or everything is as likely as all cases in between.
   size_t kept = random->Below(unsynced + 1);
   if (random->OneIn(4)) kept = 0;
   if (random->OneIn(4)) kept = unsynced;
@@ -167,7 +167,7 @@ SimDisk::Loss SimDisk::Crash(Random* random) {
     byte = static_cast<char>(byte ^ (1 << random->Below(8)));
     loss = Loss::kTorn;
   }
-  // What remains of the last record does not decode: a torn write.
+  // The rest of the last record does not decode: a torn write.
   std::string_view rest = std::string_view(bytes_).substr(synced_);
   std::string_view payload;
   while (GetRecord(&rest, &payload)) {
@@ -202,7 +202,7 @@ bool SimDisk::LoseEnd(Random* random) {
       ends.clear();
     }
     hard = now;
-    // What a checkpoint holds was durable before it.
+    // The entries in a checkpoint were durable before it.
     if (log.LastIndex() >= checkpoint_->applied) ends.push_back(bytes_.size() - rest.size());
   }
   if (ends.size() < 2) return false;
@@ -212,7 +212,7 @@ bool SimDisk::LoseEnd(Random* random) {
 }
 
 bool SimDisk::FlipDurableBit(Random* random) {
-  // Records up to the last one that is synced are candidates; that one could pass for torn.
+  // Skip the last synced record, because damage there could pass for a torn write.
   std::string_view rest = std::string_view(bytes_).substr(0, synced_);
   std::string_view payload;
   size_t end = 0;

@@ -1,6 +1,6 @@
-// The disk of a simulated node: a file of checksummed records, of which a crash keeps what was
-// synced and any part of the rest, torn in the middle of a record or with a flipped bit there; and
-// the log that the synced records amount to, which is all that the core may read.
+// The disk of a simulated node: a file of checksummed records. A crash keeps the synced records and
+// any prefix of the rest, possibly torn or with a flipped bit. The core reads only the log that the
+// synced records form.
 #pragma once
 
 #include <memory>
@@ -27,7 +27,7 @@ struct DiskBatch {
   raft::LogIndex compact_to = 0;
 };
 
-// The storage contract's read side over applied batches.
+// A LogReader over the applied batches.
 class SimLog final : public raft::LogReader {
  public:
   void Apply(const DiskBatch& batch);
@@ -44,7 +44,7 @@ class SimLog final : public raft::LogReader {
   const raft::SnapshotMeta& snapshot() const { return snapshot_; }
   // While set, GetSnapshot() says that one is being made.
   void SetSnapshotBusy(bool busy) { snapshot_busy_ = busy; }
-  // From now on what is asked for has to be fetched first. Wanted: from which entry on; 0: nothing.
+  // While slow, requested entries must be fetched first. wanted() is the first such entry, or 0.
   void SetSlow(bool slow) { slow_ = slow; }
   raft::LogIndex wanted() const { return wanted_; }
   void Fetch() { fetched_ = std::exchange(wanted_, 0); }
@@ -63,18 +63,18 @@ class SimLog final : public raft::LogReader {
 
 class SimDisk {
  public:
-  // Appends a record; returns the offset behind it. Nothing is durable yet.
+  // Appends a record, and returns the offset after it. Nothing is durable yet.
   size_t Write(const DiskBatch& batch);
   void SyncTo(size_t offset) { synced_ = std::max(synced_, offset); }
   size_t size() const { return bytes_.size(); }
 
   enum class Loss { kNone, kTail, kTorn };
-  // Power fails: of what was not synced any prefix survives, perhaps damaged.
+  // Simulates a power failure: any prefix of the unsynced bytes survives, perhaps damaged.
   Loss Crash(Random* random);
-  // As if nothing had been synced but terms, votes, membership changes and snapshots: some of the last
-  // entries go. False when there are none to lose.
+  // Loses some of the last entries, as if only terms, votes, membership changes and snapshots had
+  // been synced. Returns false if there are none to lose.
   bool LoseEnd(Random* random);
-  // A synced record that is not the last one decays. False when there is none.
+  // Corrupts a synced record other than the last. Returns false if there is none.
   bool FlipDurableBit(Random* random);
 
   // The durable checkpoint of the state machine, beside the log.

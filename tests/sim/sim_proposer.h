@@ -46,7 +46,7 @@ class SimProposer {
     Random* random = nullptr;
     WriteLedger* ledger = nullptr;
     Report* report = nullptr;
-    // This returns false if the message was not sent.
+    // Returns false if the message was not sent.
     std::function<bool(raft::NodeId leader, ForwardMessage)> forward;
     std::function<void(Refusal)> refuse;
     std::function<void(uint32_t value, WriteResult)> finish;
@@ -59,7 +59,7 @@ class SimProposer {
   void Disown(uint32_t value);
   // Builds or forwards one batch. Returns true if it has proposed an entry to the core.
   bool Batch();
-  // Call this for each Ready, before its entries are applied.
+  // Call for each Ready, before its entries are applied.
   void OnReady(const raft::Ready& ready);
   // Returns the writes that this node runs for the entry, and acknowledges those of its clients.
   std::vector<Record::Write> Apply(const raft::Entry& entry);
@@ -86,8 +86,8 @@ class SimProposer {
   struct Attempt {
     Stage stage = Stage::kQueued;
     raft::Term term = 0;
-    raft::LogIndex index = 0;             // This is set for an appended write.
-    raft::NodeId leader = raft::kNoNode;  // This and the next two are set for a forwarded write.
+    raft::LogIndex index = 0;  // set for an appended write
+    raft::NodeId leader = raft::kNoNode;  // set for a forwarded write, like the next two
     uint64_t sequence = 0;
     bool link_broke = false;
     std::optional<int64_t> doubt_since_us;

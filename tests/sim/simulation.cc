@@ -170,7 +170,7 @@ void Simulation::DispatchToNode(const Event& event) {
     Schedule(node.paused_until - now_, event.kind, event.slot, event.arg);
     return;
   }
-  // A host that slept makes up for its ticks before it does anything else.
+  // A paused host passes its missed ticks before anything else.
   CatchUp(node);
   if (!node.up) return;
   switch (event.kind) {
@@ -224,8 +224,7 @@ void Simulation::SendFrom(Node& node, Message message) {
   MachinePtr state;
   if (message.type == raft::MessageType::kSnapshot) {
     ++report_.snapshots_sent;
-    // The host sends the state of its last checkpoint; it is of this very index, or the snapshot
-    // has been superseded and the transfer fails.
+    // The host sends its last checkpoint. The transfer fails if a newer one has superseded it.
     if (node.checkpoint != nullptr && node.checkpoint->applied == message.snapshot.index) {
       state = node.checkpoint;
     } else {
@@ -275,7 +274,7 @@ void Simulation::Launch(const Message& message, const MachinePtr& state, Node& f
     f.accepted = Accepts(from, *to) && Accepts(*to, from);
   }
   if (random_.OneIn(8)) {
-    // Now and then over the wire format.
+    // Occasionally pass the message through the wire format.
     ++report_.messages_encoded;
     std::string bytes;
     raft::EncodeMessage(message, &bytes);

@@ -78,7 +78,7 @@ class Simulation {
   void Run();
   const Report& report() const { return report_; }
   Time now() const { return now_; }
-  // A line a node, for whoever reads about a violation.
+  // Returns a line for each node, for the report of a violation.
   std::string Describe() const;
 
  private:
@@ -98,7 +98,7 @@ class Simulation {
   struct WaitingWrite {
     size_t op = 0;
     size_t client = 0;
-    uint64_t sequence = 0;  // This is 0 for a write without a client.
+    uint64_t sequence = 0;  // 0 for a write without a client
   };
   // Carries a follower's writes to a leader, and the leader's refusals back.
   struct Connection {
@@ -127,7 +127,7 @@ class Simulation {
     SimDisk disk;
     std::optional<SimDisk> old_disk;  // Damage takes the disk back to this copy.
     bool old_disk_damaged = false;
-    std::unique_ptr<SimLog> log;  // what of the disk is durable
+    std::unique_ptr<SimLog> log;  // the durable part of the disk
     std::unique_ptr<raft::Core> raw;
     Machine machine;
     std::deque<Entry> to_apply;
@@ -145,8 +145,8 @@ class Simulation {
     std::unordered_map<uint64_t, WaitingRead> reads_by_token;
     std::vector<WaitingRead> reads;
     std::unique_ptr<SimProposer> proposer;
-    std::map<uint32_t, WaitingWrite> writes;  // The keys are the written values.
-    std::map<NodeId, uint32_t> dialed;        // This holds the present connection to each peer.
+    std::map<uint32_t, WaitingWrite> writes;  // by written value
+    std::map<NodeId, uint32_t> dialed;  // the current connection to each peer
     Time batching_stalled_until = 0;
     Time forwards_held_until = 0;
     Term led_term = 0;
@@ -326,8 +326,8 @@ class Simulation {
   Random random_;
   Profile profile_;
   const bool lax_;         // nodes sync votes and terms only; machines crash
-  const bool slow_reads_;  // of logs: the core has to ask again
-  const bool empties_;     // disks, one at a time; no other changes of membership
+  const bool slow_reads_;  // Log reads return kBusy first.
+  const bool empties_;  // Disks are emptied, one at a time; no other membership changes.
   const bool damages_;     // Disks lose what was synced.
   const bool donated_;     // node 1 brings committed entries, and the others begin without roles
   NodeId emptied_ = raft::kNoNode;  // and not a voter again yet
@@ -335,7 +335,7 @@ class Simulation {
   Time now_ = 0;
   uint64_t sequence_ = 0;
   std::priority_queue<Event> events_;
-  raft::Membership first_conf_;  // what nodes begin with, those that join as well
+  raft::Membership first_conf_;  // initial membership, also of nodes that join
   std::vector<std::unique_ptr<Node>> nodes_;
   std::vector<InFlight> in_flight_;
   std::vector<uint32_t> free_in_flight_;
@@ -349,7 +349,7 @@ class Simulation {
   std::vector<uint64_t> digests_;  // after each index, from 1
   NodeId transfer_target_ = raft::kNoNode;
   Time transfer_deadline_ = 0;
-  // Whether a cut link swallows what is on its way already.
+  // Whether a cut link drops the messages in flight.
   bool cuts_in_flight_ = true;
   bool healing_ = false;
 };

@@ -1,4 +1,4 @@
-// Defines the exception by which the simulator reports a broken promise.
+// The exception by which the simulator reports a broken promise.
 #pragma once
 
 #include <stdexcept>

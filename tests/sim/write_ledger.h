@@ -15,7 +15,7 @@ class WriteLedger {
  public:
   // Registers a new write, and returns its value.
   uint32_t Add();
-  // Call this whenever any node applies an entry, with the records in the entry's bytes.
+  // Call whenever any node applies an entry, with the records in the entry's bytes.
   void OnApplied(raft::LogIndex index, const std::vector<Record>& records);
   void OnAcknowledged(uint32_t value, raft::LogIndex index) const;
   // Notes that a client was told that its write has certainly not happened.
@@ -27,7 +27,7 @@ class WriteLedger {
 
  private:
   struct Fate {
-    raft::LogIndex index = 0;  // This is 0 until a node applies the write.
+    raft::LogIndex index = 0;  // 0 until a node applies the write
     size_t position = 0;
     bool failed = false;
     uint64_t last_refused_sequence = 0;

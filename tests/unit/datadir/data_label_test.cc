@@ -1,4 +1,4 @@
-// Whose data a directory holds: what a start decides before it opens anything.
+// Tests how a start decides, from the label, whether it may open a data directory.
 #include "datadir/data_label.h"
 
 #include <gmock/gmock.h>
@@ -33,7 +33,7 @@ struct Case {
   std::optional<DataLabel> label;
   bool log = false;
   bool state = false;
-  const char* refusal = nullptr;  // part of it; null: the data are taken
+  const char* refusal = nullptr;  // part of the error message; null if the data are accepted
   Phase phase = Phase::kComplete;
   std::string log_engine = "rocksdb";
   StatusCode code = StatusCode::kConfig;  // of the refusal

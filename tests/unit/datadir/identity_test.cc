@@ -1,4 +1,4 @@
-// The identity file, and how a start makes room for a ticket.
+// Tests the identity file, and how a start clears the directory for a ticket.
 #include "datadir/identity.h"
 
 #include <gtest/gtest.h>
@@ -27,7 +27,7 @@ Identity Pending(uint64_t disk) {
 
 class IdentityTest : public ::testing::Test {
  protected:
-  // Does what a start does, up to the point where it has files.
+  // Runs a start until it has created its files.
   DataLabel Begin(uint64_t disk, const std::string& segment) {
     place_.incarnation = disk;
     DataLabel label = *ClaimData(place_);

@@ -28,7 +28,7 @@ class RepairTest : public ::testing::Test {
   }
   bool Has(const std::string& name) const { return std::filesystem::exists(dir_.Child(name)); }
   DataLabel Stored() const { return **ReadDataLabel(dir_.path()); }
-  // Does what a start does after it has found damage, up to the point where it has new files.
+  // Runs a start that has found damage until it has created new files.
   void Repair() {
     ASSERT_TRUE(*BeginRepair(place_, damage_));
     DataLabel label = *ClaimData(place_);

@@ -1,4 +1,4 @@
-// The wire and log encodings: what goes in comes out, and nothing damaged does.
+// Tests that messages and membership changes round-trip, and that damaged ones are rejected.
 #include "raft/core/codec.h"
 
 #include <gtest/gtest.h>
@@ -136,7 +136,7 @@ TEST(CodecTest, DetectsFlippedBitsAndTruncation) {
   EXPECT_FALSE(DecodeConfChange(change + "x").ok());
 }
 
-// A hostile peer can compute checksums: what lies behind them is not believed either.
+// A hostile peer can compute checksums, so the decoder must also validate the contents.
 TEST(CodecTest, SurvivesRandomBytesWithValidChecksum) {
   Random random(7);
   const std::string good = Encoded(SampleMessage()).substr(0, 120);

@@ -1,4 +1,4 @@
-// From one configuration to the next.
+// Tests NextMembership.
 #include "raft/core/confchange.h"
 
 #include <gtest/gtest.h>

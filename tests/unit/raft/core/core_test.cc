@@ -1,4 +1,4 @@
-// The core's contract with its host: Readys, numbered persistence, and what waits for it.
+// Tests the core's contract with its host: Readys, and asynchronous persistence.
 #include "raft/core/core.h"
 
 #include <gtest/gtest.h>
@@ -40,7 +40,7 @@ void Persist(Core* node, TestLog* log, const Ready& ready) {
   node->OnPersisted(ready.number);
 }
 
-// Until nothing is left to do: persists all, applies all.
+// Persists and applies everything until the core has no Ready.
 void Settle(Core* node, TestLog* log) {
   while (node->HasReady()) {
     Ready ready = Next(node);
@@ -108,9 +108,9 @@ TEST(RawNodeTest, AllowsSeveralUnpersistedReadys) {
   EXPECT_EQ(second.entries[0].bytes(), "b");
   log.Persist(first);
   log.Persist(second);
-  node->OnPersisted(second.number);  // one answer for both
+  node->OnPersisted(second.number);  // confirms both
   EXPECT_EQ(node->commit_index(), 3u);
-  node->OnPersisted(first.number);  // late, repeated: harmless
+  node->OnPersisted(first.number);  // A late, repeated confirmation is harmless.
   EXPECT_EQ(Next(node.get()).committed_entries.size(), 2u);
 }
 
@@ -184,7 +184,7 @@ TEST(RawNodeTest, MembershipChangesApplyOneAtATime) {
       << "the last voter stays";
 }
 
-// A member's address, what its build supports: whatever a change is about, its replay adds nothing.
+// Replaying a change has no effect, even if it only updates a member's record.
 TEST(RawNodeTest, ReplayedUpdateDoesNotRestoreOldAddress) {
   TestLog log({1});
   const auto move = [&](Core* node, const char* host) {
@@ -223,7 +223,7 @@ TEST(RawNodeTest, SingleVoterLeadsAfterPossibleLeaseEnds) {
   Membership alone;
   alone.voters = {1};
   alone.index = 1;
-  alone.voters_term = 5;  // of a leader that may have been another node
+  alone.voters_term = 5;  // Another node may have led in that term.
   log.SetMembership(alone);
   log.Append({{.term = 5, .index = 1, .type = EntryType::kConfChange}});
   log.SetHardState({.term = 5, .vote = 1, .commit = 1});
@@ -269,7 +269,7 @@ TEST(RawNodeTest, SendsWholeLogToMemberWithNewLog) {
   fresh.members = {{.id = 2, .incarnation = 8}};
   ASSERT_TRUE(node->ProposeConfChange(fresh).ok());
   Settle(node.get(), &log);
-  acknowledge(node->last_index());  // the last word of the old log commits the change
+  acknowledge(node->last_index());  // The old log's last acknowledgement commits the change.
   EXPECT_EQ(node->membership().learners, (std::vector<NodeId>{2}));
   EXPECT_EQ(match(), 0u);
   EXPECT_EQ(node->GetProgress().back().state, "probe");

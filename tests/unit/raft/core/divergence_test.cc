@@ -1,5 +1,5 @@
-// Tests a leader that lacks entries which a follower has as committed (divergence.cc). The leader and the third node
-// have lost them.
+// Tests a leader that lacks entries which a follower has committed (divergence.cc). The leader and
+// the third node have lost them.
 #include <gtest/gtest.h>
 
 #include <memory>
@@ -33,11 +33,11 @@ class DivergenceTest : public ::testing::Test {
   };
 
   void Elect() {
-    for (int i = 0; i < 30; ++i) leader_.core->Tick();  // no old lease is left, and it campaigns
+    for (int i = 0; i < 30; ++i) leader_.core->Tick();  // Any old lease ends, and it campaigns.
     Deliver();
   }
 
-  // Until nobody says anything more. Node 3 agrees with all that the leader wants.
+  // Delivers messages until none are left. Node 3 accepts every request of the leader.
   void Deliver() {
     for (bool any = true; any;) {
       any = false;

@@ -40,7 +40,7 @@ class FoundingTest : public ::testing::Test {
     }
     return 1;
   }
-  // The donor leads, but can commit nothing until it has a snapshot of all that it has brought.
+  // The donor leads, but can commit nothing until it has a snapshot of all its data.
   void ExpectToBeginWithSnapshotAt(LogIndex index) {
     Run();
     ASSERT_EQ(core(1).role(), Role::kLeader);

@@ -1,4 +1,4 @@
-// The checkers of the simulator notice what they are for.
+// Tests that the simulator's checkers detect violations.
 #include "raft/core/invariants.h"
 
 #include <gtest/gtest.h>
@@ -19,7 +19,7 @@ Entry At(LogIndex index, Term term, std::string text) {
       .term = term, .index = index, .data = std::make_shared<const std::string>(std::move(text))};
 }
 
-// A cluster of one that leads term `term`, with what `log` holds.
+// A cluster of one that leads `term` with the given entries.
 struct Leader {
   Leader(NodeId id, Term term, const std::vector<Entry>& entries) : log({id}) {
     if (!entries.empty()) log.Append(entries);
@@ -61,7 +61,7 @@ TEST(ClusterInvariantsTest, DetectsLeaderWithoutCommittedEntry) {
   EXPECT_EQ(cluster.OnLeader(*whole.node), "");
   const Leader other(2, 4, {At(1, 2, "b")});
   EXPECT_TRUE(Says(cluster.OnLeader(*other.node), "leader completeness"));
-  // Who led before it was committed owes nothing.
+  // A leader of an earlier term need not have the entry.
   const Leader earlier(3, 2, {});
   EXPECT_EQ(cluster.OnLeader(*earlier.node), "");
 }
@@ -86,7 +86,7 @@ TEST(ClusterInvariantsTest, DetectsWrongApplicationOrder) {
       << "nobody applied what stands before";
 }
 
-// A log that shrinks behind the core's back.
+// A log that shrinks without the core's knowledge.
 class ShrinkingLog final : public LogReader {
  public:
   Result<InitialState> GetInitialState() const override {

@@ -1,4 +1,4 @@
-// What a node makes of stored state that is wrong, and of a log that fails while it runs.
+// Tests invalid stored state at start, and a log that fails at run time.
 #include <gtest/gtest.h>
 
 #include <memory>
@@ -11,7 +11,7 @@
 namespace kiwi::raft {
 namespace {
 
-// A log whose answers can be bent.
+// A log whose answers a test can falsify.
 class BentLog final : public LogReader {
  public:
   explicit BentLog(std::vector<NodeId> voters) : log(std::move(voters)) {}
@@ -153,12 +153,12 @@ TEST_F(LoadTest, DetectsInvalidAppliedChange) {
   EXPECT_EQ(Load(1), StatusCode::kInvalidArgument) << "there is no joint configuration to leave";
 }
 
-// A node whose log fails while it runs says so and hands out nothing more.
+// A node whose log fails at run time reports the error, and hands out no more entries.
 class FailingLogTest : public ::testing::Test {
  protected:
   void Start(CoreOptions options) {
     node_ = std::move(*Core::Create(options, &log_));
-    for (int i = 0; i < 11; ++i) node_->Tick();  // a promise from before a restart ends
+    for (int i = 0; i < 11; ++i) node_->Tick();  // Outwait a promise from before the restart.
   }
   Ready Next() {
     Ready ready = node_->TakeReady();
@@ -180,7 +180,8 @@ class FailingLogTest : public ::testing::Test {
     m.context = context;
     ASSERT_TRUE(node_->Step(std::move(m)).ok());
   }
-  // Leader of nodes 1 and 2 with entries that have left its memory; node 2 lacks them.
+  // Makes the node lead nodes 1 and 2, with entries that are no longer in memory. Node 2 lacks
+  // them.
   void LeadWithStoredEntries() {
     log_.log.Append({EntryAt(1, 1), EntryAt(2, 1), EntryAt(3, 1)});
     log_.log.SetHardState({.term = 1, .vote = kNoNode, .commit = 3});
@@ -232,7 +233,7 @@ TEST_F(FailingLogTest, UnreadableEntriesForFollowerAreAnError) {
   EXPECT_EQ(node_->error().code(), StatusCode::kIo);
 }
 
-// The host compacts while the core reads: the follower gets the snapshot.
+// The host compacts the log while the core reads it.
 TEST_F(FailingLogTest, SendsSnapshotIfEntriesWereCompacted) {
   LeadWithStoredEntries();
   log_.entries_fail = Status(StatusCode::kCompacted, "compacted");
@@ -244,7 +245,7 @@ TEST_F(FailingLogTest, SendsSnapshotIfEntriesWereCompacted) {
   EXPECT_TRUE(node_->error().ok());
 }
 
-// Entries leave memory when they are durable and committed; the storage has them.
+// Durable, committed entries leave memory, and are read back from storage.
 TEST_F(FailingLogTest, ReadsEvictedEntriesFromStorage) {
   log_.log.SetMembership({.voters = {1}});
   CoreOptions options;
@@ -278,7 +279,7 @@ TEST_F(FailingLogTest, RefusesTooManyReads) {
   while (node_->ReadIndex().ok()) ++taken;
   EXPECT_EQ(node_->ReadIndex().status().code(), StatusCode::kBusy);
   EXPECT_EQ(taken, 65536u);
-  Answer(MessageType::kReadIndex, 2, 0, 7);  // one more, from a follower: dropped
+  Answer(MessageType::kReadIndex, 2, 0, 7);  // A follower's read beyond the limit is dropped.
   Message later;
   later.type = MessageType::kHeartbeat;
   later.from = 2;

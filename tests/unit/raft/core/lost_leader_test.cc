@@ -1,5 +1,5 @@
-// Followers whose connection to the leader breaks: a dead leader is replaced soon, and a living one is
-// not disturbed.
+// Tests followers whose connection to the leader breaks: a dead leader is replaced quickly, and a
+// live one is not disturbed.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -42,7 +42,7 @@ class Trio : public ScriptCluster {
   }
 };
 
-// Returns the ticks after which a node that hears of no leader campaigns.
+// Returns the ticks after which a node without a leader campaigns.
 int TicksUntilCampaign(int election_ticks_max, uint64_t seed) {
   ScriptCluster cluster;
   cluster.options.election_ticks = kElectionTicks;
@@ -109,7 +109,7 @@ TEST(LostLeaderTest, ShortBreaksCauseNoElection) {
   }
 }
 
-// Silence without a broken connection: the whole random timeout counts.
+// Silence without a broken connection takes the full election timeout.
 TEST(LostLeaderTest, PatienceReturnsWithTheLeader) {
   constexpr uint64_t kSeeds = 50;
   uint64_t ticks = 0;
@@ -123,7 +123,7 @@ TEST(LostLeaderTest, PatienceReturnsWithTheLeader) {
   EXPECT_GT(ticks, kSeeds * kElectionTicks * 5 / 4);
 }
 
-// Nobody answers: the attempts are soon as rare as without a broken connection.
+// Without responses, the timeouts soon grow back to their normal length.
 TEST(LostLeaderTest, AttemptsBecomeRare) {
   Trio trio(1);
   for (const NodeId id : {1, 3}) trio.Stop(id);

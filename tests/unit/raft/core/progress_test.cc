@@ -1,4 +1,4 @@
-// What a leader knows of one follower.
+// Tests the leader's view of one follower.
 #include "raft/core/progress.h"
 
 #include <gtest/gtest.h>

@@ -1,4 +1,4 @@
-// The arithmetic of majorities, against a count of all the ways.
+// Tests the quorum functions against brute force.
 #include "raft/core/quorum.h"
 
 #include <gtest/gtest.h>
@@ -12,7 +12,7 @@
 namespace kiwi::raft {
 namespace {
 
-// The largest value that more than half of the voters have reached, by trying all.
+// Returns the largest value that more than half of the voters have reached, by brute force.
 uint64_t ByCounting(const std::vector<NodeId>& voters, std::map<NodeId, uint64_t> values) {
   uint64_t best = 0;
   for (NodeId candidate : voters) {
@@ -75,7 +75,7 @@ TEST(QuorumTest, VotesAgreeWithCounting) {
   }
 }
 
-// The reason why a joint configuration is safe: any two sets that decide have a node in common.
+// A joint configuration is safe because any two quorums have a node in common.
 TEST(QuorumTest, JointQuorumsOverlap) {
   Membership conf;
   conf.voters = {1, 2, 3};

@@ -32,7 +32,7 @@ class RecoveryTest : public ::testing::Test {
     (void)Take();
   }
 
-  // All that it wants to say, with everything persisted.
+  // Persists everything, and returns the node's messages.
   std::vector<Message> Take() {
     std::vector<Message> said;
     while (node_->HasReady()) {
@@ -60,7 +60,7 @@ class RecoveryTest : public ::testing::Test {
     return nullptr;
   }
   bool Votes() {
-    for (int i = 0; i < 30; ++i) node_->Tick();  // no leader holds a lease any more
+    for (int i = 0; i < 30; ++i) node_->Tick();  // Outwait any lease.
     (void)Take();
     const auto said =
         Hear({.type = MessageType::kVote, .index = 100, .log_term = 50}, 3, node_->term() + 1);

@@ -67,7 +67,7 @@ class Scenario {
 
   ScriptCluster cluster_;
   std::vector<NodeId> first_;
-  Status last_;  // of the last act
+  Status last_;  // of the last action
 };
 
 void Scenario::Option(const std::string& name, uint64_t value) {
@@ -123,7 +123,7 @@ void Scenario::Line(const Words& w) {
   if (!Act(w) && !Move(w) && !Check(w)) throw ScenarioFailure("no command " + w[0]);
 }
 
-// What operators and clients do. Anything that fails must be followed by a line "refused <code>".
+// Runs an action of an operator or client. A failure must be followed by a line "refused <code>".
 bool Scenario::Act(const Words& w) {
   if (w[0] != "refused" && !last_.ok()) {
     throw ScenarioFailure("the step before was refused: " + last_.ToString());
@@ -157,7 +157,7 @@ bool Scenario::Act(const Words& w) {
   return true;
 }
 
-// Time, network, disks and crashes.
+// Runs a step of time, the network, disks or crashes.
 bool Scenario::Move(const Words& w) {
   const auto pair = [&] { return std::pair(Id(w[1]), Id(w[2])); };
   if (w[0] == "option") {
@@ -191,7 +191,7 @@ bool Scenario::Move(const Words& w) {
     }
   } else if (w[0] == "stall") {
     cluster_.Raw(Id(w[1])).Tick(std::stoull(w[2]));
-  } else if (w[0] == "pass") {  // time for all, with everything that happens meanwhile
+  } else if (w[0] == "pass") {  // advances all clocks, and delivers everything meanwhile
     for (uint64_t i = std::stoull(w[1]); i > 0; --i) {
       for (NodeId id : cluster_.Ids()) {
         if (cluster_.At(id).raw != nullptr) cluster_.Raw(id).Tick();
@@ -323,7 +323,7 @@ void Scenario::ExpectState(const Words& w) {
   }
 }
 
-// What must be so.
+// Runs an assertion.
 bool Scenario::Check(const Words& w) {
   const auto rest = [&w](size_t from) {
     std::string out;

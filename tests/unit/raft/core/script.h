@@ -1,5 +1,5 @@
-// Scenarios: scripts that play a cluster through one situation, step by step, and say what must be
-// so afterwards. The language is described in scenarios/README.md.
+// Scenarios are scripts that drive a cluster step by step, and check the result.
+// scenarios/README.md describes the language.
 #pragma once
 
 #include <string>
@@ -9,9 +9,9 @@ namespace kiwi::raft {
 
 // The paths of all scenarios, sorted.
 std::vector<std::string> Scenarios();
-// The file's name without folder and ending.
+// Returns the file's name without folder and extension.
 std::string ScenarioName(const std::string& path);
-// Empty when everything was as the scenario says; else the line and the difference.
+// Returns an empty string on success, and otherwise the failing line and the difference.
 std::string RunScenario(const std::string& path);
 
 }  // namespace kiwi::raft

@@ -16,7 +16,7 @@
 
 namespace kiwi::raft {
 
-// What a scenario expects and does not find.
+// Thrown when an assertion of a scenario fails.
 struct ScenarioFailure : std::runtime_error {
   using std::runtime_error::runtime_error;
 };
@@ -31,7 +31,7 @@ class ScriptCluster {
     std::deque<Entry> unapplied;
     bool hold_apply = false;
     LogIndex applied = 0;
-    std::vector<std::pair<LogIndex, std::string>> texts;  // what the state machine holds
+    std::vector<std::pair<LogIndex, std::string>> texts;  // the state machine's contents
     std::map<LogIndex, std::vector<std::pair<LogIndex, std::string>>> staged;
     std::map<std::string, uint64_t> reads;
     std::map<uint64_t, LogIndex> answers;
@@ -44,20 +44,20 @@ class ScriptCluster {
   void AddNode(NodeId id, const std::vector<NodeId>& voters);
   void Start(NodeId id);
   void Stop(NodeId id) { At(id).raw.reset(); }
-  // With the node's unfinished persistence and all its memory.
+  // Discards the node's memory and its unfinished writes.
   void Crash(NodeId id);
   Node& At(NodeId id);
   Core& Raw(NodeId id);
   std::vector<NodeId> Ids() const;
 
-  // Readys of one node until it has none.
+  // Processes a node's Readys until it has none.
   void Settle(NodeId id);
   void Persist(NodeId id, size_t count);
   void ApplyAll(NodeId id);
-  // Everything that is not held, cut or stopped, until nothing moves.
+  // Runs all nodes and links that are not held, cut or stopped, until nothing changes.
   void Run();
 
-  // Of what waits from one node to another, the messages of one type (0: all).
+  // Delivers pending messages of one type (0: all) from one node to another.
   size_t Deliver(NodeId from, NodeId to, int type, size_t most = SIZE_MAX);
   void Lose(NodeId from, NodeId to, int type);
   void Duplicate(NodeId from, NodeId to);

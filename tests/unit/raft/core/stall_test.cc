@@ -1,4 +1,4 @@
-// A node that did not get to run for a while: many ticks at once.
+// Tests a node that was paused, and gets many ticks at once.
 #include <gtest/gtest.h>
 
 #include <memory>
@@ -60,7 +60,7 @@ TEST_F(StallTest, FollowerCountsAtMostOneHeartbeatIntervalAfterStall) {
   const int patience = awake.TicksUntilItCampaigns();
   EXPECT_GT(patience, kStallElectionTicks);
 
-  Member stalled;  // drawn alike
+  Member stalled;  // same random seed
   stalled.Hear(MessageType::kHeartbeat, 1);
   stalled.node->Tick(1000);
   EXPECT_EQ(stalled.node->role(), Role::kFollower) << "what its leader sent may lie unread";

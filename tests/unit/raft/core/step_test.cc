@@ -1,4 +1,4 @@
-// What a peer sends is judged before it is believed: nothing malformed changes anything.
+// Tests that malformed messages are rejected, and change nothing.
 #include <gtest/gtest.h>
 
 #include <memory>
@@ -64,7 +64,7 @@ TEST_F(StepTest, RefusesEntriesOutOfOrder) {
   ExpectRefused(before);
 }
 
-// Counters that could overflow are nobody's honest ones.
+// No correct peer sends counters that are about to overflow.
 TEST_F(StepTest, RefusesImpossibleTermsAndIndexes) {
   constexpr uint64_t kHuge = ~uint64_t{0};
   ExpectRefused(Append(kHuge));
@@ -104,7 +104,7 @@ TEST_F(StepTest, RefusesSecondLeaderInOneTerm) {
   EXPECT_EQ(node->role(), Role::kLeader);
 }
 
-// No message, however senseless, makes the core fail.
+// No message may crash the core.
 TEST_F(StepTest, SurvivesRandomMessages) {
   Random random(3);
   for (int round = 0; round < 200000; ++round) {

@@ -1,4 +1,4 @@
-// The conveniences of the storage contract: each is one synced batch of one thing.
+// Tests that each shortcut of Storage writes one synced batch.
 #include "raft/core/storage.h"
 
 #include <gtest/gtest.h>

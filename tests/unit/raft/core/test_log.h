@@ -1,4 +1,4 @@
-// A log in memory for the tests of the core: what was persisted, at once and without faults.
+// An in-memory log for tests of the core. It persists at once, and never fails.
 #pragma once
 
 #include <algorithm>

@@ -33,7 +33,7 @@ class Write final : public Proposal {
   void Failed(ProposalError error) override {
     error_ = error;
     ++answers;
-    failed = true;  // last: from here on it may be gone
+    failed = true;  // Last, because the write may be destroyed afterwards.
   }
   void Applied() {
     ++answers;
@@ -69,7 +69,7 @@ class Read final : public ReadWaiter {
   std::atomic<bool> refused{false};
 };
 
-// Keeps the names of applied commands, and answers its own node's writes.
+// Records the names of applied commands, and answers its own node's writes.
 class Names final : public StateMachine {
  public:
   explicit Names(NodeId id) : id_(id) {}
@@ -132,7 +132,7 @@ class Names final : public StateMachine {
 class SmallLog final : public MemoryLog {
  public:
   std::atomic<bool> full{false};
-  std::function<void()> before_write;  // set while the node is not started
+  std::function<void()> before_write;  // set before the node starts
   Status Room() const {
     return full ? Status(StatusCode::kNoSpace, "the test's disk is full") : Status::Ok();
   }
@@ -149,8 +149,8 @@ class SmallLog final : public MemoryLog {
 
 class TestCluster;
 
-// A node with its surroundings. What others send it goes through a queue and a thread of its own,
-// as through a transport.
+// A node with its log and state machine. Incoming messages pass through a queue and a thread, like
+// a transport's.
 class Host final : public Peers {
  public:
   Host(TestCluster* group, NodeId id, int64_t leader_wait_ms);
@@ -191,7 +191,8 @@ class Host final : public Peers {
 
   SmallLog& log() { return log_; }
 
-  // While this is set, forwarded messages stay here until DeliverHeldForwards, as in a slow or broken connection.
+  // While set, forwarded messages are held until DeliverHeldForwards, as on a slow or broken
+  // connection.
   std::atomic<bool> holds_forwards{false};
   size_t held_forwards() {
     MutexLock lock(mu_);
@@ -208,7 +209,7 @@ class Host final : public Peers {
     NodeOptions options;
     options.core.id = id;
     options.core.random_seed = id * 7919;
-    // Long enough that on a busy machine nobody is elected who is not meant to be.
+    // Long enough to avoid spurious elections on a busy machine.
     options.core.election_ticks = 50;
     options.core.heartbeat_ticks = 5;
     options.core.clock_drift_percent = 15;
@@ -267,7 +268,7 @@ class TestCluster {
     if (Reaches(from, to)) host(to).Post(std::move(event));
   }
 
-  // A node that leads and knows it, other than `except`.
+  // Waits for a leader other than `except`.
   NodeId WaitForLeader(NodeId except = kNoNode) {
     NodeId leader = kNoNode;
     WaitUntil(
@@ -300,7 +301,7 @@ inline Host::Host(TestCluster* group, NodeId id, int64_t leader_wait_ms)
       node_(
           Options(id, leader_wait_ms), &log_, [this] { return log_.Room(); },
           [] { return Status::Ok(); }, &machine_, &SystemClock()) {
-  // Further ones have joined, and wait for a snapshot.
+  // Further nodes have joined, and wait for a snapshot.
   if (id <= 3) {
     EXPECT_TRUE(log_.SetMembership(Voters(3)).ok());
   }

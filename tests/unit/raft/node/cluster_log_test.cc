@@ -1,4 +1,4 @@
-// The logs of a cluster: how long they keep entries, and disks that are full or slow.
+// Tests how long the logs of a cluster keep entries, and disks that are full or slow.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -11,7 +11,7 @@
 namespace kiwi::raft {
 namespace {
 
-// False: messages came in the wrong order, and the leader probes what the follower has.
+// Returns false while the leader probes the follower, which reordered messages can cause.
 bool SendsWithoutAnswers(const Node& leader, NodeId follower) {
   const NodeStatus status = leader.GetStatus();
   return std::any_of(status.peers.begin(), status.peers.end(), [&](const auto& peer) {
@@ -34,7 +34,8 @@ TEST(GroupLogTest, KeepsLogOnlyWhileSnapshotIsSent) {
   ASSERT_TRUE(group.node(leader).applier().WaitCheckpoint().ok());
   EXPECT_EQ(first_index(), 8u);
 
-  // It has joined. Nothing was written since, and yet the next checkpoint drops what was kept for it.
+  // The peer has its snapshot. The next checkpoint drops the entries kept for it, even without new
+  // writes.
   group.host(leader).wanted_log_end = kNoLimit;
   WaitUntil(
       [&] {
@@ -54,7 +55,7 @@ TEST(GroupLogTest, LeaderWithFullDiskKeepsTryingToHandOver) {
   Propose(group.node(leader), caught);
   WaitUntil([&] { return caught.failed.load(); }, "the write in flight is answered");
   EXPECT_EQ(caught.error(), ProposalError::kUnknown);
-  // The one attempt that the failure itself makes sends two at most.
+  // The first attempt alone sends at most two messages.
   WaitUntil([&] { return host.lost_handovers >= 5; }, "it tries again and again");
   EXPECT_TRUE(group.node(leader).is_leader());
   host.loses_handovers = false;
@@ -68,11 +69,11 @@ TEST(GroupLogTest, LeaderWithFullDiskKeepsTryingToHandOver) {
             "the old leader has all");
 }
 
-// Its thread may be a net loop's: with a disk that became slow, its other clients would wait for ever.
+// The proposer may be a net loop, whose other clients would starve if the disk became slow.
 TEST(GroupLogTest, ProposerDoesNotWriteLeadersEntriesForLong) {
   constexpr int kMost = 50;
   const std::thread::id proposer = std::this_thread::get_id();
-  int in_a_row = 0;  // the proposer's alone
+  int in_a_row = 0;  // used only by the proposer
   std::function<bool()> bring_more;
   TestCluster group(3, [&](NodeId) {
     if (std::this_thread::get_id() == proposer && in_a_row < kMost && bring_more()) ++in_a_row;
@@ -80,12 +81,12 @@ TEST(GroupLogTest, ProposerDoesNotWriteLeadersEntriesForLong) {
   const NodeId leader = group.WaitForLeader();
   const NodeId follower = group.Follower(leader);
   std::deque<Write> brought;
-  // Returns false if the leader waits for an answer of the follower, which comes after what it writes.
+  // Returns false if the leader is waiting for the follower's response, which follows its write.
   bring_more = [&] {
     const LogIndex last = group.node(follower).GetStatus().last_index;
     Write& write = brought.emplace_back("brought");
     group.node(leader).Propose(&write);
-    // On another thread: the leader's log is written by who kicks it.
+    // Kick writes the leader's log, so call it on another thread.
     std::thread([&] { group.node(leader).Kick(MayBlock::kYes); }).join();
     bool more = false;
     WaitUntil(

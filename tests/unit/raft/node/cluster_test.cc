@@ -1,4 +1,4 @@
-// Three nodes: what clients of any of them may rely on.
+// Tests the guarantees for clients of any node in a cluster of three.
 #include <gtest/gtest.h>
 
 #include <array>
@@ -133,7 +133,7 @@ TEST(GroupTest, FollowerKnowsFreshnessUntilIsolated) {
   const int64_t after_ns = Now();
   EXPECT_TRUE(node.FreshWithin(kMinute));
 
-  // Who asks for a bound that is soon passed has the proof renewed in the background.
+  // A read with a bound that is about to expire renews the proof in the background.
   WaitUntil(
       [&] {
         (void)node.FreshWithin((Now() - before_ns) * 3 / 2);
@@ -173,7 +173,8 @@ TEST(GroupTest, FormerLeaderDoesNotProveFreshness) {
   const int64_t acknowledged_ns = Now();
   WaitUntil(
       [&] {
-        (void)group.node(old).FreshWithin((Now() - read_ns) * 3 / 2);  // it asks, in vain
+        // Its request gets no answer.
+        (void)group.node(old).FreshWithin((Now() - read_ns) * 3 / 2);
         EXPECT_FALSE(group.node(old).FreshWithin(Now() - acknowledged_ns));
         return Now() - acknowledged_ns > 200'000'000;
       },
@@ -263,7 +264,7 @@ TEST(GroupTest, HandoverLosesNoWrite) {
   client.join();
 }
 
-// First the leader, then a follower; their loops go before them, and who is left may find no quorum.
+// Stops the leader and then a follower. Their loops stop first, and the last node has no quorum.
 TEST(GroupTest, StoppingNodeAnswersEachRequestOnce) {
   for (int round = 0; round < 3; ++round) {
     TestCluster group(3);

@@ -1,4 +1,4 @@
-// The replicated clock, on nodes whose wall clocks jump, fall and disagree.
+// Tests the replicated clock on nodes whose wall clocks jump and disagree.
 #include "raft/node/entry_clock.h"
 
 #include <gtest/gtest.h>
@@ -68,13 +68,13 @@ TEST(EntryClock, OffsetDoesNotFollowSmallDifferences) {
   }
 }
 
-// --- behind a stop of all nodes ---
+// --- After all nodes were stopped ---
 
 struct Restart {
   const char* what;
-  int64_t wall_set_ms;  // while nobody ran
+  int64_t wall_set_ms;  // while all nodes were stopped
   int64_t stopped_ms;
-  EntryTime first;  // entry, from the last one before on
+  EntryTime first;  // first new entry, relative to the last old one
 };
 
 TEST(EntryClock, AdvancesWithWallClockWhileStopped) {
@@ -98,7 +98,7 @@ TEST(EntryClock, AdvancesWithWallClockWhileStopped) {
   }
 }
 
-// A wall clock that was ahead for one write must not stop time, nor cost it.
+// A wall clock that was ahead for one write must neither stop time nor make it jump.
 TEST(EntryClock, RunsAtNormalSpeedAfterClockWasAhead) {
   ManualClock machine(kStartMs);
   EntryClock before(&machine, {});
@@ -112,7 +112,7 @@ TEST(EntryClock, RunsAtNormalSpeedAfterClockWasAhead) {
   EXPECT_EQ(Stamped(after), (EntryTime{kStartMs + 700, 0}));
 }
 
-// A leader that begins before it has applied the last entries of the others takes them into account.
+// A new leader takes the last entries of earlier terms into account.
 TEST(EntryClock, NewLeaderContinuesFromLastAppliedEntry) {
   ManualClock machine(kStartMs);
   EntryClock clock(&machine, {.now_ms = kStartMs - kDayMs, .unix_offset_ms = -kHourMs});
@@ -121,9 +121,9 @@ TEST(EntryClock, NewLeaderContinuesFromLastAppliedEntry) {
   EXPECT_EQ(clock.Stamp(), (EntryTime{kStartMs, 0}));
 }
 
-// --- in a cluster ---
+// --- In a cluster ---
 
-// Expiry early is a lost key as well.
+// A key that expires early is a lost key.
 TEST(EntryClock, NextLeaderContinuesFromToldTime) {
   ManualClock first_machine(kStartMs);
   for (const int64_t skew_ms : {2 * kHourMs, -2 * kHourMs}) {
@@ -172,7 +172,7 @@ class FineClock final : public Clock {
   int64_t now_us_ = kStartMs * 1000;
 };
 
-// Rounded times would: PTTL answered more than PEXPIREAT was given, after a minute.
+// With times rounded to milliseconds, PTTL would soon exceed what PEXPIREAT had set.
 TEST(EntryClock, LeaderLosesNoTimeToRounding) {
   FineClock machine;
   EntryClock leader(&machine, {});
@@ -184,8 +184,8 @@ TEST(EntryClock, LeaderLosesNoTimeToRounding) {
   EXPECT_EQ(leader.WallUs(), machine.WallUs());
 }
 
-// A key set by a leader whose wall clock is ahead; the next leader's is an hour behind, and nobody
-// has told it the time.
+// A leader whose wall clock is ahead sets a key. The next leader's clock is an hour behind, and it
+// was never told the time.
 TEST(EntryClock, ExpiredKeyStaysExpiredAfterFailover) {
   ManualClock ahead(kStartMs + kHourMs);
   ManualClock behind(kStartMs);

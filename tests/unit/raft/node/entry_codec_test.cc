@@ -75,7 +75,7 @@ TEST(EntryCodec, RoundTripsTraces) {
 
 TEST(EntryCodec, TruncatedEntryIsAnError) {
   const std::string records = SomeRecords();
-  // The records end where the first one does, and at their end; anywhere else is damage.
+  // A cut is valid only at a record boundary.
   std::string first;
   AppendCommand(3, std::vector<std::string_view>{"SET", "key", std::string_view("a\0b", 3)},
                 &first);

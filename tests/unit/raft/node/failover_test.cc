@@ -26,7 +26,8 @@ class FailoverTest : public ::testing::Test {
               "the write is forwarded");
     cluster.host(follower).holds_forwards = false;
   }
-  // A later write of the follower passes everything that is on its way, so the counts are final afterwards.
+  // A later write of the follower comes after everything in flight, so the counts are final
+  // afterwards.
   void ExpectApplied(const std::string& name, int times) {
     Write last("last");
     Propose(cluster.node(follower), last);

@@ -1,4 +1,5 @@
-// Nobody is kept for ever: what waits is answered, and a thread that has other duties comes back to them.
+// Tests that every waiting request is answered, and that a thread with other duties returns to
+// them.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -13,7 +14,7 @@
 namespace kiwi::raft {
 namespace {
 
-// The log of a lone node. What it does to whoever uses it is set before the node starts.
+// The log of a single node. Set its hooks before the node starts.
 class LoneLog final : public MemoryLog {
  public:
   LoneLog() { EXPECT_TRUE(memory_.SetMembership(Voters(1)).ok()); }
@@ -68,7 +69,7 @@ class LoneNodeTest : public ::testing::Test {
     node_.SetScheduler([this](bool) { apply_asked_ = true; });
     ASSERT_TRUE(node_.Start().ok());
   }
-  // As a worker of the server does.
+  // Applies entries like a worker of the server.
   void ApplyIfAsked() {
     if (apply_asked_.exchange(false)) node_.ApplyCommitted(MayBlock::kYes);
   }
@@ -96,7 +97,7 @@ TEST(LivenessTest, ForwardedWriteIsAnsweredWhenLocalDiskFails) {
   Node& node = group.node(follower);
   WaitUntil([&] { return node.applied_index() >= group.node(leader).applied_index(); },
             "the follower has what there is");
-  // It is committed by the others, and here it is not applied before the log has it.
+  // The others commit the write, but this node cannot apply it until its log has it.
   group.host(follower).log().full = true;
   Write write("under way");
   Propose(node, write);
@@ -123,7 +124,7 @@ TEST_F(LoneNodeTest, EverysecSyncsUnderSteadyLoad) {
   Start();
   load = true;
   node_.Propose(&writes_.emplace_back("first"));
-  node_.Kick(MayBlock::kNo);  // goes back to its sockets; the rest is the log thread's
+  node_.Kick(MayBlock::kNo);  // Returns early, and leaves the rest to the log thread.
   WaitUntil([&] { return by_log_thread > 1; }, "the log thread writes");
   const int syncs = log_.syncs;
   WaitUntil(
@@ -168,10 +169,10 @@ TEST_F(LoneSyncingNodeTest, ClientsThatWriteAgainAtOnceShareSlowSyncs) {
   node_.Stop();
 }
 
-// It syncs, and waits for readers of the log; a proposer may be a net loop.
+// A compaction syncs and waits for readers of the log, which a net loop must not do.
 TEST_F(LoneNodeTest, ProposerDoesNotCompactLog) {
   const std::thread::id self = std::this_thread::get_id();
-  bool wanted = false;  // the proposer's alone
+  bool wanted = false;  // used only by the proposer
   bool checkpointed = false;
   log_.before_write = [&] {
     if (std::this_thread::get_id() != self || !std::exchange(wanted, false)) return;
@@ -196,16 +197,17 @@ class ApplyingTest : public LoneNodeTest, public ::testing::WithParamInterface<M
 INSTANTIATE_TEST_SUITE_P(LoopsAndOthers, ApplyingTest,
                          ::testing::Values(MayBlock::kNo, MayBlock::kYes));
 
-// Its thread is a net loop, or has a deadline to look at: it would be kept for as long as others write.
+// Without the limit, a net loop or a caller with a deadline would apply for as long as others
+// write.
 TEST_P(ApplyingTest, InlineApplyStopsAfterItsTimeLimit) {
   constexpr int kMost = 50;
   const MayBlock may_block = GetParam();
   const std::thread::id self = std::this_thread::get_id();
-  bool counts = false;  // the applier's alone
-  int in_a_row = 0;     // also
+  bool counts = false;  // used only by the applier
+  int in_a_row = 0;  // used only by the applier
   machine_.before_apply = [&] {
     if (!counts || std::this_thread::get_id() != self || ++in_a_row == kMost) return;
-    std::this_thread::sleep_for(std::chrono::milliseconds(15));  // so long it takes to apply
+    std::this_thread::sleep_for(std::chrono::milliseconds(15));  // a slow apply
     const LogIndex last = node_.GetStatus().commit_index;
     node_.Propose(&writes_.emplace_back("another's"));
     std::thread([&] { node_.Kick(may_block); }).join();

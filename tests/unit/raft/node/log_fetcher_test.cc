@@ -1,5 +1,4 @@
-// The core reads its log through the fetcher: what lies on the disk and is large comes later, and
-// never stale.
+// Tests that large reads from disk complete in the background, and never return stale entries.
 #include "raft/node/log_fetcher.h"
 
 #include <gtest/gtest.h>
@@ -18,8 +17,7 @@
 namespace kiwi::raft {
 namespace {
 
-// A memory log that says that all of it lies on the disk, and where a test can do something before a
-// read begins.
+// A memory log that reports all entries as on disk, with hooks around each read.
 class DiskStorage final : public Storage {
  public:
   Result<InitialState> GetInitialState() const override { return memory_.GetInitialState(); }
@@ -55,7 +53,7 @@ class DiskStorage final : public Storage {
   }
 
   mutable std::atomic<int> reads{0};
-  std::atomic<bool> locked{false};  // a mutation has the disk, until Entries waits for it
+  std::atomic<bool> locked{false};  // A mutation holds the disk until Entries waits for it.
   std::atomic<bool> busy{false};
   std::function<void()> after_read;  // on the reader's thread
 
@@ -119,8 +117,7 @@ TEST_F(LogFetcherTest, FetchesLongEntriesInBackground) {
   EXPECT_EQ(log_.reads, 1) << "one read for all who asked";
 }
 
-// The log is compacted while a large entry is read for one follower: another's next one, however
-// short, would have to wait for both.
+// While a compaction waits for a large read, even a short read for another follower would block.
 TEST_F(LogFetcherTest, FetchesLockedEntriesInBackground) {
   Append(1, 1, 1000);
   log_.locked = true;
@@ -168,7 +165,7 @@ TEST_F(LogFetcherTest, DropsFetchedEntriesThatWereReplaced) {
   EXPECT_EQ(log_.reads, 2);
 }
 
-// The core waits for a read that was refused with kBusy, and nobody would make up for it.
+// After kBusy the core would wait for a fetch that never comes.
 TEST_F(LogFetcherTest, ReportsBusyBackendAsIoError) {
   Append(1, 1, 1000);
   Append(1, 2, kLarge);

@@ -1,4 +1,4 @@
-// A log in memory for scenarios of nodes: each overrides what its disk does.
+// An in-memory log for tests of nodes, which override the disk's behaviour.
 #pragma once
 
 #include <vector>

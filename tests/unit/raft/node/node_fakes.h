@@ -1,4 +1,4 @@
-// Clients and a state machine for scenarios of one node: how often each is answered, and with what.
+// Fake clients and a state machine for tests of one node. They record how each request is answered.
 #pragma once
 
 #include <gtest/gtest.h>

@@ -1,5 +1,5 @@
-// A node whose only peer is the test: it votes for the node, and says when it has what. Time passes
-// when the test says so.
+// Tests a node whose only peer is the test itself, which votes, acknowledges entries and advances
+// time.
 #include <gtest/gtest.h>
 #include <pthread.h>
 
@@ -24,7 +24,7 @@ using fakes::Names;
 using fakes::WaitUntil;
 using fakes::Write;
 
-// Stands still, and knows how often the node's tick thread has looked.
+// A manual clock that counts how often the node's tick thread has read it.
 class WatchedClock final : public Clock {
  public:
   int64_t WallMs() override {
@@ -41,7 +41,7 @@ class WatchedClock final : public Clock {
   int64_t NowMs() { return clock_.WallMs(); }
   void AdvanceMs(int64_t ms) { clock_.AdvanceMs(ms); }
   std::atomic<int> looks{0};
-  std::atomic<int> stamps{0};  // entries that somebody has begun to build, mostly
+  std::atomic<int> stamps{0};  // roughly the number of entries begun
 
  private:
   ManualClock clock_{1'000'000};
@@ -62,11 +62,11 @@ class FailingLog final : public MemoryLog {
   }
 };
 
-// A large write, whose records somebody is copying until the test lets go.
+// A large write whose copy blocks until the test releases it.
 class HeldWrite final : public Proposal {
  public:
   std::string_view records() const override {
-    // Propose, the queue and BatchProposals look first; the copy comes fourth.
+    // The first three calls come from Propose, the queue and the batching. The fourth is the copy.
     if (++looks_ >= 4) {
       copying = true;
       while (held) std::this_thread::sleep_for(std::chrono::milliseconds(1));
@@ -141,10 +141,10 @@ class NodeLeaderTest : public ::testing::Test, public Peers {
         "a write is answered");
     EXPECT_TRUE(write.applied());
   }
-  // The handover gets lost: until it is given up, the node takes no writes.
+  // Starts a handover whose message is lost. The node takes no writes until the handover times out.
   void BeginTransfer() { ASSERT_TRUE(node_->handover().Transfer(2).ok()); }
 
-  // Time passes, and the node has seen it.
+  // Advances the clock, and waits until the node has seen it.
   void Tick(int64_t ms = kTickMs) {
     clock_.AdvanceMs(ms);
     AwaitLooks(3);
@@ -158,7 +158,7 @@ class NodeLeaderTest : public ::testing::Test, public Peers {
         },
         "the node looks at its clock");
   }
-  // What the peer says to what it was sent.
+  // Responds, as the peer, to the messages that it was sent.
   void Answer() {
     std::deque<Message> heard;
     {
@@ -194,7 +194,7 @@ class NodeLeaderTest : public ::testing::Test, public Peers {
       node_->driver().Step(std::move(answer));
     }
   }
-  // The peer leads, of a later term.
+  // Makes the peer the leader of a later term.
   void Usurp() {
     Message heartbeat;
     heartbeat.type = MessageType::kHeartbeat;
@@ -204,7 +204,7 @@ class NodeLeaderTest : public ::testing::Test, public Peers {
     node_->driver().Step(std::move(heartbeat));
     ASSERT_EQ(node_->leader(), 2u);
   }
-  // A write is being copied into an entry when the log fails; the entry's term is over then.
+  // Fails the log while a write is being copied into an entry.
   void CatchInCopy(HeldWrite* write) {
     options_.fsync = FsyncMode::kEverysec;
     Lead();
@@ -217,7 +217,7 @@ class NodeLeaderTest : public ::testing::Test, public Peers {
         },
         "the log is synced");
     Write second("second");
-    Apply(second);  // what it wrote is not synced before the next second
+    Apply(second);  // Its write is not synced until the next second.
     proposer_ = std::thread([this, write] { Propose(*write); });
     WaitUntil([&] { return write->copying.load(); }, "it is being copied");
     log_.failing = true;
@@ -254,7 +254,7 @@ class NodeLeaderTest : public ::testing::Test, public Peers {
   std::deque<Message> inbox_ KIWI_GUARDED_BY(mu_);
 };
 
-// From that message on the target may lead and acknowledge writes that this node does not know.
+// After that message the target may lead, and acknowledge writes that this node lacks.
 TEST_F(NodeLeaderTest, HandoverEndsLocalReadsFirst) {
   Lead();
   Write write("w");
@@ -307,7 +307,7 @@ TEST_F(NodeLeaderTest, NewWriteWaitsFullTimeAfterOthersWereComposed) {
       },
       "the transfer is given up");
   EXPECT_TRUE(first.applied());
-  // Once more, soon before the first would have lost its patience.
+  // Again, shortly before the first write would have timed out.
   const int64_t left_ms = blocked_ms + kPatienceMs - kTickMs - clock_.NowMs();
   ASSERT_GT(left_ms, 0);
   Tick(left_ms);

@@ -1,5 +1,5 @@
-// A node whose log lies on a slow disk, all of it: what is committed has to be read back before it is
-// applied. Whoever waits for it is answered, once, also when the node stops or the disk fails.
+// Tests a node that must read committed entries back from a slow disk before it applies them. Each
+// waiting request is answered once, also when the node stops or the disk fails.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -24,7 +24,7 @@ using fakes::Read;
 using fakes::WaitUntil;
 using fakes::Write;
 
-// Every read is a long one, can be held up, and can fail.
+// A log whose reads are all long, and can be delayed or made to fail.
 class SlowLog final : public MemoryLog {
  public:
   SlowLog() {
@@ -38,7 +38,7 @@ class SlowLog final : public MemoryLog {
     held_ = on;
     changed_.NotifyAll();
   }
-  // What the backend says of reads; ok: they succeed.
+  // Sets the result of further reads.
   void SetReadStatus(Status status) {
     MutexLock lock(mu_);
     read_status_ = std::move(status);
@@ -116,7 +116,7 @@ class NodeReadsTest : public ::testing::Test {
     options.core.max_committed_bytes = 1;  // one entry after the other
     options.storage_retry_ms = 1;
     options.core.tick_ms = 5;
-    options.leader_wait_ms = 600'000;  // nobody is answered because he has lost his patience
+    options.leader_wait_ms = 600'000;  // No request times out.
     options.inline_sync_us = 0;
     auto node = std::make_unique<Node>(
         options, &log_, [this] { return log_.read_status(); }, [] { return Status::Ok(); }, machine,
@@ -136,10 +136,10 @@ class NodeReadsTest : public ::testing::Test {
   SlowLog log_;
   Names machine_;
   Nobody peers_;
-  std::atomic<bool> served_{true};  // somebody applies when he is asked to
+  std::atomic<bool> served_{true};  // A thread applies entries on request.
 };
 
-// A learner may have applied an entry and answered its client before the leader comes to apply it.
+// A learner may apply an entry, and answer its client, before the leader does.
 TEST_F(NodeReadsTest, SingleVoterWithLearnerReadsCommittedState) {
   for (const bool learner : {false, true}) {
     Membership membership;
@@ -162,7 +162,8 @@ TEST_F(NodeReadsTest, SingleVoterWithLearnerReadsCommittedState) {
   }
 }
 
-// It was left alone in its present term, perhaps by another leader that has yet to notice.
+// It became the only voter in its current term, perhaps through another leader that has not noticed
+// yet.
 TEST_F(NodeReadsTest, SingleVoterWaitsForOldLease) {
   Membership alone;
   alone.voters = {1};
@@ -194,7 +195,7 @@ TEST_F(NodeReadsTest, StopAnswersCommittedWritesThatWereNotReadBack) {
   std::deque<Write> writes;
   for (int i = 0; i < 8; ++i) {
     Propose(*node, writes.emplace_back("w" + std::to_string(i)));
-    const LogIndex entries = 2 + i;  // and the leader's first one
+    const LogIndex entries = 2 + i;  // plus the leader's first entry
     WaitUntil([&] { return node->GetStatus().commit_index >= entries; }, "it is committed");
   }
   WaitUntil([&] { return log_.reads_waiting() == 1; }, "the first is being read");
@@ -202,7 +203,7 @@ TEST_F(NodeReadsTest, StopAnswersCommittedWritesThatWereNotReadBack) {
   node->AwaitRead(&read);
   EXPECT_EQ(read.answers, 0) << "its writes are not applied";
 
-  served_ = false;  // the loops go as well
+  served_ = false;  // The loops stop too.
   std::thread stop([&] { node->Stop(); });
   WaitUntil([&] { return read.answers == 1; }, "the read is refused");
   EXPECT_TRUE(read.refused);
@@ -230,7 +231,7 @@ TEST_F(NodeReadsTest, StopAtAnyTimeAnswersEachRequestOnce) {
     for (int c = 0; c < 3; ++c) {
       clients.emplace_back([&] {
         while (!HasFatalFailure()) {
-          const bool last = stopped;  // and so one more comes after the node has stopped
+          const bool last = stopped;  // Sends one more after the node has stopped.
           Write write("w");
           Read read;
           Propose(*node, write);
@@ -255,7 +256,7 @@ TEST_F(NodeReadsTest, StopAtAnyTimeAnswersEachRequestOnce) {
 
 TEST_F(NodeReadsTest, UnreadableLogRefusesRequestsUntilItRecovers) {
   const auto node = StartNode(&machine_);
-  // Of all the errors, the one by which the fetcher says that it is at it.
+  // kBusy is also the code by which the fetcher announces a background read.
   log_.SetReadStatus({StatusCode::kBusy, "the test's disk has too much to do"});
   Write caught("caught");
   Propose(*node, caught);

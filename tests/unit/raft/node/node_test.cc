@@ -1,4 +1,4 @@
-// The node on real threads, over a log whose disk the test holds in its hand.
+// Tests the node on real threads, over a log whose disk the test controls.
 #include "raft/node/node.h"
 
 #include <gtest/gtest.h>
@@ -15,7 +15,7 @@ namespace {
 
 using testing::WaitUntil;
 
-// A memory log whose synced writes can be held up, or made to fail.
+// A memory log whose synced writes can be delayed, or made to fail.
 class HeldStorage final : public Storage {
  public:
   HeldStorage() {
@@ -210,7 +210,7 @@ INSTANTIATE_TEST_SUITE_P(EveryMode, NodeTest,
                          ::testing::Values(FsyncMode::kAlways, FsyncMode::kEverysec,
                                            FsyncMode::kNo));
 
-// Without raft.port: nobody could be elected, and its clients would wait for ever.
+// Without raft.port, no node could be elected, and clients would wait forever.
 TEST_P(NodeTest, ClusterMemberRefusesToStartWithoutPeers) {
   for (const bool learner : {false, true}) {
     Membership group;
@@ -296,7 +296,7 @@ TEST_P(NodeTest, UrgentWriteIsLoggedBeforeOthersThatTheApplierCannotTakeYet) {
   for (int i = 0; i < 100; ++i) {
     node->Propose(&others.emplace_back(std::string(20'000, 'x'), runtime::Priority::kLow));
   }
-  node->WakeLog();  // whoever calls Kick may apply as well
+  node->WakeLog();  // Kick would also apply entries.
   WaitUntil([&] { return node->GetStatus().entries_proposed > 0; }, "the first ones are logged");
   node->Propose(&urgent);
   node->WakeLog();
@@ -379,7 +379,7 @@ TEST_P(NodeTest, RecoversFromFullDisk) {
   TestProposal after("after");
   Propose(*node, after);
   WaitUntil([&] { return after.applied.load(); }, "a write after recovery");
-  // What was unknown took effect, once, before what came later; what was refused did not.
+  // The write with the unknown outcome took effect once, in order. The refused one did not.
   EXPECT_EQ(machine_.names(), (std::vector<std::string>{"caught", "after"}));
   node->Stop();
 }
@@ -474,7 +474,7 @@ TEST_P(NodeTest, RetriesFailedCompaction) {
   node->Stop();
 }
 
-// The checkpoint that a full log asks for may be begun before the entry that filled it is applied.
+// The checkpoint for a full log may begin before the entry that filled it is applied.
 TEST_P(NodeTest, OversizedWriteDoesNotBlockLaterOnes) {
   log_max_bytes_ = 1000;
   const auto node = MakeNode(&machine_);

@@ -35,7 +35,7 @@ class ProposalQueueTest : public ::testing::Test {
       EXPECT_TRUE(queue_.Push(&proposals_.emplace_back(name, priority, size)));
     }
   }
-  // The names of one entry, in order.
+  // Takes one entry's proposals, and returns their names in order.
   std::string Take(size_t max_bytes, ProposalQueue::Bulk bulk = ProposalQueue::Bulk::kTake,
                    size_t lower_max = SIZE_MAX) {
     std::vector<Proposal*> taken;

@@ -1,4 +1,4 @@
-// These tests drive a follower's Proposer without threads, so they can tell what happens between two ticks.
+// Drives a follower's Proposer without threads, to observe what happens between two ticks.
 #include "raft/node/proposer.h"
 
 #include <gtest/gtest.h>

@@ -1,4 +1,4 @@
-// Which reads may run when, and how fresh the state is known to be. Time is what the test says.
+// Tests when reads may run, and how fresh the state is known to be. The test supplies the time.
 #include "raft/node/read_queue.h"
 
 #include <gmock/gmock.h>
@@ -18,7 +18,7 @@ class Reader final : public ReadWaiter {
 
 class ReadQueueTest : public ::testing::Test {
  protected:
-  // Who may read once so much is applied.
+  // Returns the reads that may run once `applied` is reached.
   std::vector<ReadWaiter*> Ready(LogIndex applied) {
     std::vector<ReadQueue::Ready> ready;
     queue_.TakeReady(applied, &ready);
@@ -39,7 +39,7 @@ TEST_F(ReadQueueTest, ReadWaitsForAnswerThenForIndex) {
   queue_.Add(&first_, 10);
   ASSERT_TRUE(queue_.WantsToAsk());
   queue_.Asked(1, 20);
-  queue_.Add(&second_, 30);  // behind the question: its answer says nothing about this one
+  queue_.Add(&second_, 30);  // Arrives after the question, so the answer does not cover it.
   queue_.Answered(1, 100);
   EXPECT_THAT(Ready(99), IsEmpty());
   EXPECT_THAT(Ready(100), ElementsAre(&first_));
@@ -80,7 +80,7 @@ TEST_F(ReadQueueTest, UnansweredQuestionProvesNothing) {
   queue_.Add(&first_, 10);
   queue_.Asked(1, 10);
   queue_.Dropped(1);
-  queue_.Answered(1, 5);  // of a leader that is none any more
+  queue_.Answered(1, 5);  // from a deposed leader
   EXPECT_THAT(Ready(1000), IsEmpty());
   EXPECT_EQ(queue_.fresh_ns(), ReadQueue::kNever);
   EXPECT_TRUE(queue_.WantsToAsk()) << "the read waits for another question";
@@ -95,7 +95,7 @@ TEST_F(ReadQueueTest, RefreshAsksWithoutWaiter) {
   queue_.Refresh();
   EXPECT_FALSE(queue_.WantsToAsk()) << "the one under way is as good";
   queue_.Answered(1, 100);
-  // Nobody waits, and yet it is kept while it is young: the state machine may get there.
+  // A recent answer is kept even without a waiter, because the state machine may reach its index.
   std::vector<ReadWaiter*> late;
   queue_.TakeBehind(60, &late);
   EXPECT_THAT(Ready(100), IsEmpty());

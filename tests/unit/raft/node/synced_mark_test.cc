@@ -12,7 +12,7 @@ TEST(SyncedMarkTest, SyncedWriteCoversAllBeforeIt) {
   mark.Written(6, true);
   EXPECT_EQ(mark.index(), 6u);
   mark.Written(9, false);
-  mark.Written(0, true);  // a vote, say, without entries
+  mark.Written(0, true);  // a write without entries, such as a vote
   EXPECT_EQ(mark.index(), 9u);
 }
 

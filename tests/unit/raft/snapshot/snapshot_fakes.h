@@ -1,5 +1,5 @@
-// A machine, a host and a network for the snapshot transfer's scenarios: the state is a list of chunks,
-// the network delivers at once unless the scenario's hook decides otherwise.
+// Fakes for tests of the snapshot transfer. The state is a list of chunks, and the network delivers
+// at once unless a test's hook intervenes.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -27,7 +27,7 @@ namespace kiwi::raft {
 
 using testing::WaitUntil;
 
-// id · index · position · last, a byte-sum, and filling. Enough to notice what goes wrong.
+// A chunk with id, index, position, last flag, checksum and padding, so that any mix-up shows.
 struct FakeChunk {
   uint64_t id = 0, index = 0, position = 0;
   uint8_t last = 0;
@@ -65,11 +65,11 @@ inline SnapshotMeta FakeMeta(LogIndex index) {
 
 class FakeMachine final : public StateMachine {
  public:
-  // What is to be sent.
+  // The snapshot to send.
   size_t chunks = 64;
   size_t chunk_bytes = 1000;
   std::atomic<LogIndex> index{100};
-  // What happened.
+  // Counters.
   std::atomic<int> opened{0}, reads{0}, staged{0}, written{0}, refused{0};
   std::atomic<int> readers{0}, stages{0};  // alive
   std::atomic<bool> writes_held{false};
@@ -230,7 +230,7 @@ class FakeNetwork {
     }
     return {};
   }
-  // Streams both ways between the two break, and stay so.
+  // Breaks the streams between the two in both directions, and keeps them down.
   void Break(NodeId a, NodeId b) {
     MutexLock lock(mu_);
     BreakLocked(a, b);
@@ -271,7 +271,7 @@ class FakeWire final : public SnapshotWire {
   const NodeId self_;
 };
 
-// One node's part of it.
+// One node, with its state machine, host and transfer.
 struct FakeNode {
   FakeNode(NodeId self, FakeNetwork* net, Clock* clock, SnapshotTransferOptions options)
       : id(self), network(net), wire(net, self) {

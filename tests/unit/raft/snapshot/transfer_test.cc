@@ -1,4 +1,4 @@
-// Scenarios of snapshots on their way between nodes: whole, interrupted, damaged, contested, paced.
+// Tests snapshot transfers: complete, interrupted, damaged, competing and rate-limited ones.
 #include "raft/snapshot/transfer.h"
 
 #include <gtest/gtest.h>
@@ -22,7 +22,7 @@ class SnapshotTransferTest : public ::testing::Test {
   std::unique_ptr<FakeNode> Node(NodeId id, SnapshotTransferOptions options = {}) {
     return std::make_unique<FakeNode>(id, &network_, &clock_, options);
   }
-  // Time passes until the condition holds.
+  // Advances the clock until the condition holds.
   template <typename Condition>
   void PassTimeUntil(Condition condition, int64_t step_ms, const char* what) {
     WaitUntil(
@@ -36,7 +36,7 @@ class SnapshotTransferTest : public ::testing::Test {
 
   ManualClock clock_{1'000'000};
   FakeNetwork network_;
-  // For hooks, which outlive a scenario's own variables.
+  // For hooks, which outlive a test's local variables.
   std::atomic<int> chunks_{0};
   std::atomic<int> sent_[4] = {};  // chunks, by receiver
   std::atomic<int> offers_{0};
@@ -46,7 +46,7 @@ class SnapshotTransferTest : public ::testing::Test {
 TEST_F(SnapshotTransferTest, SendsWholeCheckpointToLaggingPeer) {
   auto leader = Node(1);
   auto peer = Node(2);
-  leader->machine.index = 90;  // behind what the core's message names
+  leader->machine.index = 90;  // differs from the core's message
   Message offer = leader->Offer(2, 5);
   offer.snapshot = FakeMeta(100);
   // The core may repeat its message while the transfer runs.
@@ -158,7 +158,7 @@ TEST_F(SnapshotTransferTest, BacksOffWhenPeerDiscardsChunks) {
   auto leader = Node(1);
   auto peer = Node(2);
   auto other = Node(3);
-  peer->machine.finish_fails = true;  // as with a full disk: each chunk is taken, the whole is not
+  peer->machine.finish_fails = true;  // Like a full disk: each chunk is accepted, but Finish fails.
   network_.SetHook([&](Parcel& p) {
     offers_ += p.to == 2 && p.kind == kSnapshotRequestKind && !p.chunk();
     return Fate::kDeliver;
@@ -169,7 +169,7 @@ TEST_F(SnapshotTransferTest, BacksOffWhenPeerDiscardsChunks) {
   for (int tries = 1; tries <= 5; ++tries, wait_ms *= 2) {
     leader->SendTo(2);
     clock_.AdvanceMs(wait_ms - 1);
-    leader->SendTo(3);  // once it is served, what is due has been done
+    leader->SendTo(3);  // Once this is served, all due work has run.
     WaitUntil([&] { return leader->host.reports(3, true) == tries; }, "the other peer");
     EXPECT_EQ(offers_, tries);
     clock_.AdvanceMs(1);
@@ -196,7 +196,7 @@ TEST_F(SnapshotTransferTest, ServesTwoPeersInTurnWithinRate) {
   WaitUntil([&] { return third->transfer->progress().size() == 1; }, "the third's answer");
   PassTimeUntil(
       [&] {
-        // Never more than the rate gives, what an idle tenth of a second saves, and one chunk.
+        // The limit is the rate, plus a burst of 100 ms, plus one chunk.
         const int64_t bytes = (sent_[2] + sent_[3]) * (int64_t{32} << 10);
         const int64_t passed_ms = clock_.WallMs() - start_ms;
         EXPECT_LE(bytes, (passed_ms + 100) * (1 << 20) / 1000 + (32 << 10));
@@ -213,7 +213,7 @@ TEST_F(SnapshotTransferTest, ServesTwoPeersInTurnWithinRate) {
 
 TEST_F(SnapshotTransferTest, ChangesRateDuringTransfer) {
   SnapshotTransferOptions options;
-  options.bytes_per_second = 1;  // counts as the least rate
+  options.bytes_per_second = 1;  // raised to the minimum rate
   auto leader = Node(1, options);
   auto peer = Node(2);
   leader->machine.chunk_bytes = 64 << 10;
@@ -375,7 +375,7 @@ TEST_F(SnapshotTransferTest, CutsOffSenderThatIgnoresWindow) {
   peer->machine.writes_held = false;
   WaitUntil([&] { return refused_.load(); }, "the refusal");
   EXPECT_LT(peer->machine.written, 40);
-  EXPECT_EQ(peer->machine.stages, 1);  // an attempt that keeps to the rules may go on
+  EXPECT_EQ(peer->machine.stages, 1);  // A well-behaved attempt may resume.
 }
 
 TEST_F(SnapshotTransferTest, IgnoresMalformedMessages) {
@@ -399,7 +399,7 @@ TEST_F(SnapshotTransferTest, StopDuringTransferLeavesNothing) {
   EXPECT_EQ(peer->machine.stages, 0);
   leader->transfer->Stop();
   EXPECT_EQ(leader->machine.readers, 0);
-  leader->SendTo(2);  // and is deaf from then on
+  leader->SendTo(2);  // ignored after Stop
   leader->transfer->OnServiceDown(2, ServiceEnd::kOurs);
 }
 
@@ -436,7 +436,7 @@ TEST(SnapshotWireTest, RefusesTruncatedOrNewerMessages) {
   EXPECT_EQ(DecodeSnapshotRequest(chunk)->data, "x");
 
   const std::string ack = EncodeSnapshotAck(
-      {SnapshotAckState::kFailed, stream, 99, std::string(10'000, 'r')});  // cut, not refused
+      {SnapshotAckState::kFailed, stream, 99, std::string(10'000, 'r')});  // truncated, not refused
   ASSERT_TRUE(DecodeSnapshotAck(ack).ok());
   EXPECT_EQ(DecodeSnapshotAck(ack)->reason.size(), kSnapshotReasonMax);
 

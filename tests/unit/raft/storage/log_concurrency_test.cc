@@ -1,4 +1,4 @@
-// Reads from any thread at any time, beside one mutator and a thread that syncs.
+// Tests concurrent reads, with one mutating thread and one syncing thread.
 #include <gtest/gtest.h>
 
 #include <atomic>
@@ -26,7 +26,7 @@ Entry MakeCheckedEntry(LogIndex index, Term term) {
   return entry;
 }
 
-// Reads at random until told to stop. Counts what it read from behind the cache, and what is wrong.
+// Reads at random until `stop`. Counts the reads from beyond the cache, and wrong results.
 void ReadAtRandom(const DurableLog& log, uint64_t seed, const std::atomic<bool>& stop,
                   std::atomic<int>* reads, std::atomic<int>* wrong) {
   Random random(seed);
@@ -38,7 +38,7 @@ void ReadAtRandom(const DurableLog& log, uint64_t seed, const std::atomic<bool>&
     const LogIndex hi = std::min(lo + 1 + random.Below(50), last + 1);
     const auto entries = log.Entries(lo, hi, kNoLimit);
     if (!entries.ok()) {
-      // Truncated or compacted since it looked.
+      // The entries may have been truncated or compacted meanwhile.
       const StatusCode code = entries.status().code();
       if (code != StatusCode::kCompacted && code != StatusCode::kUnavailable) ++*wrong;
       continue;

@@ -1,4 +1,4 @@
-// What reading the log costs is told before it is read, and who must not wait for it need not.
+// Tests that the log reports the cost of a read in advance, and that TryEntries never waits.
 #include <gtest/gtest.h>
 
 #include <functional>
@@ -12,7 +12,7 @@
 namespace kiwi::raft {
 namespace {
 
-// In memory; runs a test's code while it writes, and while it resumes.
+// An in-memory backend that runs a test's hooks while it writes, and while it resumes.
 class ObservedBackend final : public storage::Backend {
  public:
   std::function<void()> meanwhile;
@@ -83,7 +83,7 @@ TEST(LogCost, CountsBytesOnDisk) {
     const Entry entry{1, i, EntryType::kNormal, std::make_shared<const std::string>(400, 'x')};
     ASSERT_TRUE(log->Append({entry}).ok());
   }
-  EXPECT_EQ(log->BytesOnDisk(1, 5, kNoLimit), 800u);  // the last two are kept
+  EXPECT_EQ(log->BytesOnDisk(1, 5, kNoLimit), 800u);  // The last two are cached.
   EXPECT_EQ(log->BytesOnDisk(1, 5, 500), 400u);
   EXPECT_EQ(log->BytesOnDisk(2, 4, kNoLimit), 400u);
   EXPECT_EQ(log->BytesOnDisk(3, 5, kNoLimit), 0u);

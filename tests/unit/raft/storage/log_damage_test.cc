@@ -1,5 +1,5 @@
-// The durable log on a disk that crashes, fails or rots: acknowledged entries are all served, or the
-// log is refused by a message that names what is damaged.
+// Tests the durable log on a disk that crashes, fails or corrupts data. Either all acknowledged
+// entries are served, or opening fails with a message that names the damage.
 #include <gtest/gtest.h>
 
 #include <memory>
@@ -52,7 +52,7 @@ Result<std::unique_ptr<DurableLog>> OpenLogAt(const std::string& engine, const s
   return OpenLog(options);
 }
 
-// One mutation of the log, unsynced unless it says otherwise.
+// Writes one mutation of the log.
 Status WriteEntries(DurableLog* log, const std::vector<Entry>& entries, const HardState* hard,
                     bool sync) {
   LogBatch batch;
@@ -64,7 +64,7 @@ Status WriteEntries(DurableLog* log, const std::vector<Entry>& entries, const Ha
 
 class LogDamage : public ::testing::TestWithParam<std::string> {
  protected:
-  // An error from the backend's or the log's opening, or from reading all entries.
+  // Returns the first error from opening the log, or from reading all its entries.
   Status Check(const std::string& path, LogIndex expected_first, LogIndex expected_last) {
     const auto log = OpenLogAt(GetParam(), path, nullptr);
     if (!log.ok()) return log.status();
@@ -123,7 +123,7 @@ TEST_P(LogDamage, DetectsAnyDamagedFile) {
   EXPECT_GT(refused, 100);
 }
 
-// A model of the log runs beside it; the power goes at random moments, with torn tails.
+// Compares the log with a model across random power failures with torn writes.
 TEST_P(LogDamage, CrashKeepsSyncedEntries) {
   for (uint64_t seed = 1; seed <= 6; ++seed) {
     SCOPED_TRACE("seed " + std::to_string(seed));
@@ -183,7 +183,7 @@ TEST_P(LogDamage, ResumesAfterFailedSyncWithoutLoss) {
   fault_fs.Crash();
 }
 
-// The write's bytes reached the file, only its sync failed: afterwards it has happened.
+// The write reached the file and only its sync failed, so it is present afterwards.
 TEST_P(LogDamage, ResumeReadsLogFromDisk) {
   storage::FaultInjectionFs fault_fs;
   auto log = std::move(OpenLogAt(GetParam(), dir_.path(), &fault_fs)).value();
@@ -201,7 +201,7 @@ TEST_P(LogDamage, ResumeReadsLogFromDisk) {
   EXPECT_EQ(log->LastIndex(), 5u);
   EXPECT_EQ(*log->TermAt(5), 2u);
   EXPECT_EQ(log->Entries(5, 6, 0)->front().bytes(), MakeEntryToDamage(5, 2).bytes());
-  // What memory says and what the disk says are one again.
+  // Memory and disk agree again.
   ASSERT_TRUE(WriteEntries(log.get(), {MakeEntryToDamage(6, 3)}, nullptr, true).ok());
   log.reset();
   const auto again = OpenLogAt(GetParam(), dir_.path(), &fault_fs);
@@ -210,7 +210,7 @@ TEST_P(LogDamage, ResumeReadsLogFromDisk) {
   fault_fs.Crash();
 }
 
-// The engine's checksums cannot see what was written wrongly; the records' own do.
+// The engine's checksums cannot detect wrong contents, but the records' own checksums do.
 class BackendDamage : public LogDamage {};
 
 TEST_P(BackendDamage, NamesWrongRecords) {

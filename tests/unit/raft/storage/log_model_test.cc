@@ -114,7 +114,8 @@ TEST_P(LogModel, FaultsLeaveOneOfTheLatestStates) {
     options.backend.fault_fs = &fault_fs;
     options.cache_bytes = random.Below(3) * 1000;
     options.segment_bytes = 16 << (10 + random.Below(3));
-    const uint64_t sync_one_in = random.OneIn(2) ? 4 : 60;  // seldom: several segments are unsynced
+    // Rare syncs leave several segments unsynced.
+    const uint64_t sync_one_in = random.OneIn(2) ? 4 : 60;
     auto model = std::make_unique<MemoryStorage>();
     std::vector<std::unique_ptr<MemoryStorage>> latest;  // since the last sync, oldest first
     Term term = 1;
@@ -138,7 +139,7 @@ TEST_P(LogModel, FaultsLeaveOneOfTheLatestStates) {
         const Status resumed = log->Resume();
         ASSERT_TRUE(resumed.ok()) << resumed.ToString();
         ASSERT_NO_FATAL_FAILURE(take_over());
-        // The next sync makes durable what Resume has read.
+        // The next sync makes the state that Resume has read durable.
         latest.push_back(std::make_unique<MemoryStorage>(*model));
       };
       ASSERT_NO_FATAL_FAILURE(take_over());

@@ -44,7 +44,7 @@ Status Append(SegmentLog* log, const Entry& entry, bool sync = true) {
   return log->Write(batch);
 }
 
-// What a segment's bytes are read as.
+// The result of reading a segment's bytes.
 struct Reading {
   Status status;
   LogIndex last = 0;
@@ -105,7 +105,7 @@ TEST_F(SegmentLogTest, ReusedSpareWithUnsyncedNameSurvivesPowerFailure) {
   std::unique_ptr<SegmentLog> log = Open(&fault_fs);
   ASSERT_NE(log, nullptr);
   ASSERT_TRUE(Append(log.get(), MakeSegmentEntry(1, 1, 100)).ok());
-  // The real directory holds only what a power failure would leave.
+  // The real directory holds only the data that would survive a power failure.
   EXPECT_EQ(ReadSegment(ReadFile(dir_.Child("000001.segment"))).last, 1u);
 }
 
@@ -140,7 +140,7 @@ TEST_F(SegmentLogTest, TornLastWriteIsDropped) {
   }
 }
 
-// Even in the last write, which nothing follows. The header has copies.
+// This includes the last write, which no frame follows. The header survives through its copies.
 TEST_F(SegmentLogTest, FindsAnyFlippedBit) {
   {
     const auto log = Open();
@@ -168,7 +168,7 @@ TEST_F(SegmentLogTest, FindsAnyFlippedBit) {
   }
 }
 
-// As after a write that the disk has acknowledged and never made.
+// Simulates a write that the disk acknowledged but never made.
 TEST_F(SegmentLogTest, FindsLostWriteBeforeLaterOnes) {
   {
     const auto log = Open();
@@ -199,7 +199,7 @@ TEST_F(SegmentLogTest, FindsLostWriteAfterACleanClose) {
   EXPECT_EQ(ReadSegment(bytes).status.code(), StatusCode::kCorruption);
 }
 
-// Each of these takes a segment, or its end, without leaving a damaged sector.
+// Each of these loses a segment, or its end, without leaving a damaged sector.
 constexpr void (*kLosses[])(const std::string& path) = {
     [](const std::string& path) { std::filesystem::remove(path); },
     [](const std::string& path) { std::filesystem::resize_file(path, 2 * storage::kBlockBytes); },

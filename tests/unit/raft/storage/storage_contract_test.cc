@@ -1,5 +1,5 @@
-// The contract of raft::Storage, told once and run on every implementation. After each scenario the
-// durable ones are opened again and must tell the same.
+// Runs the contract of raft::Storage on every implementation. After each test, the durable ones are
+// reopened and must show the same state.
 #include <gtest/gtest.h>
 
 #include <memory>
@@ -44,7 +44,7 @@ SnapshotMeta Snap(LogIndex index, Term term, std::vector<NodeId> voters = {1, 2,
   return meta;
 }
 
-// "3:2 4:2" for entries 3 and 4 of term 2.
+// Returns "3:2 4:2" for entries 3 and 4 of term 2.
 std::string Show(const std::vector<Entry>& entries) {
   std::string text;
   for (const Entry& entry : entries) {
@@ -83,7 +83,7 @@ class StorageContract : public ::testing::TestWithParam<Kind> {
     return entries.ok() ? Show(*entries) : entries.status().ToString();
   }
 
-  // Everything that the read side shows.
+  // Returns everything that the read interface shows.
   std::string Dump() {
     std::string text = std::to_string(log().FirstIndex()) + ".." +
                        std::to_string(log().LastIndex()) + " bytes " +
@@ -494,7 +494,8 @@ std::vector<Kind> Kinds() {
           {"OnRocksDb", "rocksdb", 16 << 20},
           {"OnLevelDb", "leveldb", 16 << 20},
           {"OnSegments", "segments", 16 << 20},
-          // Two small entries, and nothing but the last one: reads are made of disk and memory.
+          // Caches of two small entries, and of only the last one, so that reads span disk and
+          // memory.
           {"OnMemorySmallCache", "memory", 25},
           {"OnRocksDbSmallCache", "rocksdb", 25},
           {"OnLevelDbNoCache", "leveldb", 0},

@@ -1,4 +1,4 @@
-// Injected faults, told to one side only: whoever is told honours them.
+// Tests injected faults. Each is configured on one side only, which must enforce it.
 #include <algorithm>
 #include <set>
 
@@ -16,7 +16,8 @@ class Faults : public ::testing::TestWithParam<bool> {
     b_.Start();
     Introduce({&a_, &b_});
   }
-  // The messages go from a to b; the sender is told, or the receiver.
+  // Messages go from a to b. Returns the faults of the sender or the receiver, by the test's
+  // parameter.
   fault::LinkFaults& told() { return GetParam() ? a_.faults : b_.faults; }
   void SendBeats(uint64_t first, uint64_t last) {
     for (uint64_t i = first; i <= last; ++i) a_.transport->Send(Heartbeat(1, 2, i));
@@ -37,7 +38,7 @@ TEST_P(Faults, PartitionIsOneWayAndHeals) {
   SendBeats(1, 20);
   b_.transport->Send(Heartbeat(2, 1, 99));
   ASSERT_TRUE(Eventually([&] { return a_.recorder.message_count() == 1; }));
-  // What was lost is known before the rule goes: it has met all of them.
+  // Wait until the rule has dropped all messages before clearing it.
   ASSERT_TRUE(Eventually([&] { return told().List()[0].hits >= 20; }));
   ASSERT_TRUE(told().Clear(rule));
   SendBeats(21, 21);

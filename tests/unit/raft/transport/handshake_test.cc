@@ -1,4 +1,4 @@
-// Who may speak with a node: members know the secret, and are who the cluster knows.
+// Tests the admission of peers: members must know the secret, and be known to the cluster.
 #include "raft/transport/handshake.h"
 
 #include "base/coding.h"
@@ -22,7 +22,7 @@ struct Pair {
     dialer = std::make_unique<Handshake>(Side::kDialer, secrets, wanted);
     listener = std::make_unique<Handshake>(Side::kListener, listener_secrets, listening);
   }
-  // The dialler's proof, and what the listener thinks of it.
+  // Sends the dialer's proof, and returns the listener's verdict.
   Status Prove() {
     Pass(*dialer, *listener, FrameType::kHello);
     Pass(*listener, *dialer, FrameType::kChallenge);
@@ -76,7 +76,7 @@ TEST(Handshake, RefusesFramesOutOfOrder) {
   EXPECT_EQ(pair.listener->Read(early).status().code(), StatusCode::kCorruption);
 }
 
-// Whatever is wrong with it, and whichever node it asks.
+// An unproven client learns nothing, whatever it sends and whichever node it asks for.
 TEST(Strangers, LearnNothing) {
   TestNode a(1, Secrets({"right"}));
   TestNode b(2, Secrets({"right"}));
@@ -120,7 +120,7 @@ TEST(Members, ConnectOnlyWithSameSecret) {
   EXPECT_FALSE(c.Up(1));
 }
 
-// Whoever takes a member's address cannot talk others out of the cluster.
+// An impostor at a member's address cannot convince other nodes that they were removed.
 TEST(Members, IgnoreUnprovenRefusals) {
   TestNode node(1, Secrets({"right"}));
   node.Start();

@@ -1,5 +1,4 @@
-// Peers that are not who they should be, or send what they should not: their connection goes, and
-// nothing else.
+// Tests impostors and malformed input: only the offending connection is closed.
 #include "base/clock.h"
 #include "base/coding.h"
 #include "raft/core/codec.h"
@@ -14,10 +13,10 @@ class Hostile : public ::testing::Test {
     a_.Start();
     b_.Start();
     Introduce({&a_, &b_});
-    // A third member that only the tests speak for.
+    // A third member, which the tests impersonate.
     a_.transport->SetPeers({b_.address(), {3, "127.0.0.1", 1}});
   }
-  // All the while, the links between the others stand.
+  // Checks that the links between the real members have survived.
   void TearDown() override {
     a_.transport->Send(Heartbeat(1, 2, 1));
     EXPECT_TRUE(Eventually([&] { return b_.recorder.message_count() == 1; }));
@@ -25,7 +24,7 @@ class Hostile : public ::testing::Test {
     EXPECT_EQ(b_.stats(1).reconnects, 0u);
   }
   int port() const { return a_.transport->port(); }
-  // A connection after its handshake.
+  // Returns a connection that has completed its handshake.
   std::unique_ptr<RawPeer> Member(StreamKind stream = StreamKind::kMessages) {
     auto peer = std::make_unique<RawPeer>(port());
     EXPECT_EQ(peer->Greet(3, 1, kCluster, stream).first, FrameType::kWelcome);
@@ -210,7 +209,7 @@ TEST_F(Hostile, ClosesSilentConnections) {
   quick.Start();
   RawPeer first(quick.transport->port());
   RawPeer second(quick.transport->port());
-  RawPeer third(quick.transport->port());  // over the limit, or after the others were sent away
+  RawPeer third(quick.transport->port());  // over the limit, or after the others were closed
   EXPECT_TRUE(first.Closes());
   EXPECT_TRUE(second.Closes());
   EXPECT_TRUE(third.Closes());

@@ -69,7 +69,7 @@ TEST(Transport, DeliversEntriesOfAllSizes) {
     EXPECT_EQ(got.entries[i].index, 10 + i);
     EXPECT_EQ(got.entries[i].type, m.entries[i].type);
   }
-  // 'z' and 'y' went compressed: less than all came over the wire.
+  // 'z' and 'y' were compressed, so fewer bytes arrived.
   size_t raw = 0;
   for (const std::string& payload : payloads) raw += payload.size();
   EXPECT_LT(b.stats(1).bytes_received, raw);
@@ -93,7 +93,7 @@ TEST(Transport, HeartbeatsOvertakeLargeAppend) {
   EXPECT_EQ(got[before].entries[0].data->size(), kBytes);
 }
 
-// However well it compresses: what the peer has not unpacked yet is bounded, and all waits behind that.
+// Uncompressed bytes count, because later messages wait until the peer has unpacked them.
 TEST(Transport, LimitsUnprocessedDataPerPeer) {
   constexpr size_t kBytes = 64 << 20;
   std::atomic<bool> busy{false};
@@ -128,7 +128,7 @@ TEST(Transport, FullQueueDropsAndReports) {
   a.Start();
   b.Start();
   Introduce({&a, &b});
-  // Held up at the sender, so that the queue does not empty meanwhile.
+  // Delay at the sender, so that the queue does not drain meanwhile.
   const uint64_t rule = a.faults.Inject({1, 2, fault::LinkFaultKind::kDelay, 1.0, 500});
   const std::string payload = Noise(100'000);
   for (LogIndex i = 1; i <= 30; ++i) a.transport->Send(Append(1, 2, i, {payload}));
@@ -137,7 +137,7 @@ TEST(Transport, FullQueueDropsAndReports) {
   EXPECT_GE(dropped, 20u);
   a.faults.Clear(rule);
   ASSERT_TRUE(Eventually([&] { return b.recorder.message_count() == 30 - dropped; }));
-  // What was taken comes without a hole, and there is room again.
+  // The accepted messages arrive without a gap, and the queue has room again.
   for (LogIndex i = 0; i < 30 - dropped; ++i) {
     EXPECT_EQ(b.recorder.messages()[i].entries[0].index, i + 1);
   }
@@ -152,7 +152,7 @@ TEST(Transport, ReportsUnreachablePeer) {
   a.transport->SetPeers({{2, "127.0.0.1", 1}});  // nobody listens on port 1
   a.transport->Send(Heartbeat(1, 2, 1));
   EXPECT_TRUE(Eventually([&] { return a.recorder.unreachable_count() >= 1; }));
-  a.transport->Send(Heartbeat(1, 9, 1));  // not even known
+  a.transport->Send(Heartbeat(1, 9, 1));  // an unknown node
   EXPECT_TRUE(Eventually([&] { return a.recorder.unreachable_count() >= 2; }));
   EXPECT_EQ(a.transport->SendService(2, kRequest, "x").code(), StatusCode::kNetwork);
   EXPECT_EQ(a.transport->SendService(9, kRequest, "x").code(), StatusCode::kNetwork);
@@ -266,7 +266,7 @@ TEST(Transport, DisconnectsRemovedPeer) {
   b.Start();
   Introduce({&a, &b});
   a.transport->SetPeers({});
-  // b's dials are refused from now on: a stranger.
+  // b is a stranger now, so its connections are refused.
   ASSERT_TRUE(Eventually([&] { return b.errors(1, LinkError::kHandshake) >= 1; }));
   EXPECT_FALSE(b.stats(1).connected);
 }

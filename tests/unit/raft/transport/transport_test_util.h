@@ -1,4 +1,4 @@
-// What the tests of this folder share: nodes with a transport each, in one process, on loopback.
+// Helpers for this folder's tests: nodes with a transport each, in one process, on loopback.
 #pragma once
 
 #include <arpa/inet.h>
@@ -33,7 +33,7 @@ inline constexpr uint64_t kCluster = 77;
 using testing::Eventually;
 using testing::kPatience;
 
-// Writes down all that a transport says.
+// Records all callbacks of a transport.
 class Recorder final : public TransportHandler {
  public:
   struct Service {
@@ -153,7 +153,7 @@ struct TestNode {
   std::unique_ptr<Transport> transport;
 };
 
-// Makes all know each other and waits until all are connected.
+// Makes all nodes peers of each other, and waits until they are connected.
 inline void Introduce(const std::vector<TestNode*>& nodes) {
   std::vector<PeerAddress> peers;
   for (const TestNode* node : nodes) peers.push_back(node->address());
@@ -202,7 +202,7 @@ inline std::string Noise(size_t n, uint64_t seed = 1) {
   return bytes;
 }
 
-// A blocking connection that speaks as the test wants it to.
+// A blocking connection that sends whatever the test wants.
 class RawPeer {
  public:
   explicit RawPeer(int port) : fd_(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0)) {
@@ -233,7 +233,7 @@ class RawPeer {
     AppendFrame(frame, &bytes);
     Send(bytes);
   }
-  // The handshake to its end: kWelcome, or kRefuse and why, or as Next() says.
+  // Runs the whole handshake. Returns kWelcome, kRefuse with its reason, or the result of Next().
   std::pair<FrameType, std::string> Greet(NodeId from, NodeId to, uint64_t cluster = kCluster,
                                           StreamKind stream = StreamKind::kMessages,
                                           const std::string& secret = "",

@@ -47,7 +47,7 @@ inline std::vector<ShardState> ListedShards(ShardId count) {
   return shards;
 }
 
-// Leaves the two states as a migration does.
+// Changes the two states as a migration does.
 inline void HandOver(ShardState& source, ShardState& target, SlotRange range) {
   const SlotSet slots(range);
   const uint64_t epoch = source.directory.slots.HighestEpoch() + 1;

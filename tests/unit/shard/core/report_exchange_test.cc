@@ -24,7 +24,7 @@ struct ReportingShard {
   ShardState state;
   bool serves = true;
   uint64_t term = 5;
-  uint64_t leader = 1;  // With 0, all nodes are down.
+  uint64_t leader = 1;  // 0: all nodes are down
   std::array<ReportExchange, 3> nodes;
 };
 

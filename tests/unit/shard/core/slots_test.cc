@@ -12,7 +12,7 @@
 namespace kiwi::shard {
 namespace {
 
-// The ends lie close to each other and to those of all slots, so that ranges often touch.
+// Draws ends close to each other and to the first and last slot, so that ranges often touch.
 SlotRange DrawRange(Random& random) {
   const auto draw = [&random] {
     const uint64_t offset = random.Below(12);

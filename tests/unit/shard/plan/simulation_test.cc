@@ -29,7 +29,7 @@ void Balance(World& world) {
     EXPECT_NEAR(world.BytesOf(id), mean, 0.051 * mean) << id;
   EXPECT_EQ(world.migrations_at_once(), kMigrationsAtOnceMax);
 
-  // Nothing oscillates: no slot moves twice, and hardly more bytes move than must.
+  // Nothing oscillates: no slot moves twice, and hardly more bytes move than necessary.
   uint64_t bytes = 0;
   SlotSet moved;
   for (const Action& action : world.actions()) {

@@ -17,7 +17,7 @@ inline constexpr uint64_t kGB = uint64_t{1} << 30;
 
 class World {
  public:
-  // Migrations and new members copy so many bytes in a second.
+  // Bytes per second that migrations and new members copy.
   static constexpr uint64_t kCopyRate = 70 * kMB;
 
   struct Node {
@@ -35,7 +35,7 @@ class World {
   Address AddSpare(const std::string& host, const std::string& zone = "");
   void Drain(ShardId id) { InfoOf(id).draining = true; }
   void Fill(const std::function<uint64_t(int slot)>& bytes);
-  // Makes the planner forget all that is not in the directory, as a new first leader does.
+  // Makes the planner forget everything but the directory, like a new leader of the first shard.
   void ChangeFirstLeader() { history_ = {}; }
   Node& node(ShardId shard, uint64_t id) { return shards_.at(shard).nodes.at(id); }
 
@@ -58,9 +58,9 @@ class World {
   size_t migrations_at_once() const { return migrations_at_once_; }
 
   Policy policy;
-  // Makes the migrations fail for which it returns true.
+  // Returns true for the migrations that should fail.
   std::function<bool(const Action&)> fails = [](const Action&) { return false; };
-  // Is called in each second, after the reports have arrived.
+  // Called each second, after the reports have arrived.
   std::function<void()> on_second = [] {};
 
  private:
