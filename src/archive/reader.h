@@ -11,7 +11,7 @@
 #include "archive/manifest.h"
 #include "base/function_ref.h"
 #include "base/status.h"
-#include "datadir/checkpoint_host.h"
+#include "datadir/state_store.h"
 #include "storage/fs/files.h"
 
 namespace kiwi::archive {

@@ -10,7 +10,7 @@
 #include "base/clock.h"
 #include "base/function_ref.h"
 #include "base/status.h"
-#include "datadir/checkpoint_host.h"
+#include "datadir/state_store.h"
 #include "keyspace/keyspace.h"
 
 namespace kiwi::archive {

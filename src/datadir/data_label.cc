@@ -11,7 +11,6 @@
 #include "datadir/log_summary.h"
 #include "datadir/small_file.h"
 #include "datadir/state_store.h"
-#include "datadir/unclean_shutdown_marker.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::datadir {

@@ -27,7 +27,7 @@ Status CheckRoom(const std::string& folder) {
 }
 
 DiskReserve::DiskReserve(const std::string& folder, uint64_t bytes, raft::DurableLog* log,
-                         raft::Checkpointer* checkpoints)
+                         raft::CheckpointScheduler* checkpoints)
     : log_(*log),
       checkpoints_(*checkpoints),
       space_(folder, bytes),

@@ -9,7 +9,7 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
-#include "raft/node/checkpointer.h"
+#include "raft/node/checkpoint_scheduler.h"
 #include "raft/storage/durable_log.h"
 #include "storage/fs/filesystem.h"
 
@@ -27,7 +27,7 @@ class DiskReserve {
  public:
   // Takes the reserve if there is room. `log` and `checkpoints` must outlive all calls.
   DiskReserve(const std::string& folder, uint64_t bytes, raft::DurableLog* log,
-              raft::Checkpointer* checkpoints);
+              raft::CheckpointScheduler* checkpoints);
 
   // Call before the log resumes after kNoSpace.
   void Release();
@@ -37,7 +37,7 @@ class DiskReserve {
 
  private:
   raft::DurableLog& log_;
-  raft::Checkpointer& checkpoints_;
+  raft::CheckpointScheduler& checkpoints_;
   Mutex mu_;
   storage::ReservedSpace space_ KIWI_GUARDED_BY(mu_);
   // The log's first index when it last released all its space.

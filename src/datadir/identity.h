@@ -7,12 +7,15 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <tuple>
 
 #include "base/status.h"
 #include "datadir/data_label.h"
 #include "identity/view.h"
 #include "storage/crypt/keyring.h"
+#include "storage/fs/files.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::datadir {
 
@@ -23,7 +26,7 @@ struct Identity {
   std::optional<identity::Ticket> ticket;  // A blank disk has none.
   raft::NodeId node_id = raft::kNoNode;
   raft::NodeId configured_id = raft::kNoNode;  // raft.node-id when the ticket was taken.
-  bool pending = false;  // The next start must carry out the ticket.
+  bool pending = false;                        // The next start must carry out the ticket.
   std::optional<raft::LogIndex> first_commit;  // local commit index when the generation began
   uint64_t barred_by = 0;
 
@@ -55,5 +58,37 @@ bool IsBlank(const DataPlace& place);
 // Makes the place blank for a pending ticket, and quarantines the data of an earlier disk id. Can
 // be repeated after an interruption.
 Status ClearForTicket(const DataPlace& place, const Identity& identity);
+
+// A backup in the data directory, which a ticket can make the data of a new generation. Not
+// thread-safe. All methods wait for the disk.
+class StagedFile {
+ public:
+  StagedFile(const std::string& data_dir, std::shared_ptr<const storage::Keyring> keys);
+
+  const std::string& path() const { return path_; }
+  // While this folder exists instead of the file, a restore is unfinished, and the node does not
+  // start.
+  std::string workplace() const { return path_ + storage::kPartialSuffix; }
+  // Returns NodeView::staged, which is empty without a file. Fails if this build or these keys cannot read it.
+  Result<std::string> Name(uint64_t feature_level) const;
+  // Appends a piece at `offset`, where 0 begins a new file. An empty piece ends the file, and checks all its blocks.
+  Status Write(uint64_t offset, std::string_view piece);
+  // Writes the stored bytes of a checkpoint as a whole file.
+  Status CopyFrom(const storage::FileReader& stored);
+  // Returns the next stored bytes, or an empty string at the end.
+  Result<std::string> Read(uint64_t offset) const;
+  // Makes the file the checkpoint in `files`.
+  Status CopyTo(storage::Files& files) const;
+  Status Remove();
+  // Returns the folder of the file, which a keyspace::Checkpointer may also write to.
+  Result<std::unique_ptr<storage::Files>> OpenDecrypted() const;
+
+ private:
+  const std::string folder_;
+  const std::string path_;
+  const std::shared_ptr<const storage::Keyring> keys_;
+  std::optional<storage::NewFile> unfinished_;
+  uint64_t written_ = 0;
+};
 
 }  // namespace kiwi::datadir

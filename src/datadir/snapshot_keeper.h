@@ -10,13 +10,12 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
-#include "datadir/checkpoint_host.h"
 #include "datadir/state_store.h"
 #include "keyspace/checkpoint.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/reaper.h"
-#include "raft/node/snapshot.h"
+#include "raft/node/state_machine.h"
 
 namespace kiwi::datadir {
 

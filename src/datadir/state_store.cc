@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <string_view>
 
+#include "base/fields.h"
 #include "base/log.h"
 #include "base/random.h"
 #include "keyspace/checkpoint_file.h"
@@ -13,6 +14,36 @@
 #include "storage/kv/backend_files.h"
 
 namespace kiwi::datadir {
+
+// --- The Raft part of a checkpoint ---
+
+namespace {
+
+constexpr uint64_t kHostFormat = 1;
+
+}  // namespace
+
+std::string EncodeCheckpointHost(const CheckpointHost& host) {
+  return Encode(kHostFormat) + Encode(host);
+}
+
+Result<CheckpointHost> DecodeCheckpointHost(uint64_t applied_index, std::string_view bytes) {
+  CheckpointHost host{.meta = {.index = applied_index}};
+  uint64_t format = 0;
+  if (Get(&bytes, &format) && format == kHostFormat && Get(&bytes, &host)) return host;
+  return Status(StatusCode::kCorruption, "checkpoint with an unreadable Raft part");
+}
+
+Result<std::string> ReadRecords(const keyspace::CheckpointFile& file) {
+  KIWI_ASSIGN_OR_RETURN(const auto runs, file.Runs());
+  for (const keyspace::CheckpointFile::Run& run : runs) {
+    if (run.kind == keyspace::BlockKind::kRecords) return file.ReadAll(run);
+  }
+  return std::string();
+}
+
+// --- State directories ---
+
 namespace {
 
 constexpr std::string_view kStagedPrefix = "state-";

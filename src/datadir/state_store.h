@@ -5,13 +5,20 @@
 #pragma once
 
 #include <atomic>
+#include <cstdint>
 #include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
+#include <tuple>
 #include <vector>
 
 #include "base/mutex.h"
 #include "base/status.h"
+#include "keyspace/checkpoint_file.h"
+#include "raft/core/types.h"
+#include "raft/node/entry_codec.h"
+#include "raft/node/state_machine.h"
 #include "storage/crypt/keyring.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/directory_lock.h"
@@ -19,6 +26,22 @@
 #include "storage/kv/backend.h"
 
 namespace kiwi::datadir {
+
+// The Raft part of a checkpoint: its log position, the membership and the replicated clock. Stored
+// in CheckpointMeta::host (docs/formats.md).
+struct CheckpointHost {
+  raft::SnapshotMeta meta;  // The index is stored in CheckpointMeta itself.
+  raft::EntryTime clock;    // the replicated clock at that index
+
+  static auto Fields(auto& h) {
+    return std::tie(h.meta.term, h.clock.now_ms, h.clock.unix_offset_ms, h.meta.membership);
+  }
+};
+
+std::string EncodeCheckpointHost(const CheckpointHost& host);
+Result<CheckpointHost> DecodeCheckpointHost(uint64_t applied_index, std::string_view bytes);
+// Returns the encoded keyspace::Records in the file, or an empty string.
+Result<std::string> ReadRecords(const keyspace::CheckpointFile& file);
 
 inline constexpr char kFirstStateDir[] = "state";
 // This file in a state directory marks its data as diverged.

@@ -5,7 +5,6 @@
 #include <tuple>
 
 #include "identity/admission.h"
-#include "identity/founding.h"
 
 namespace kiwi::identity {
 namespace {

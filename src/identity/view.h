@@ -90,9 +90,9 @@ struct Ticket {
 };
 
 enum class Disk : uint8_t {
-  kBlank,  // has never taken a ticket
-  kEmpty,  // a member that waits for its group's data, perhaps after damage
-  kIntact,  // has a checkpoint and a log
+  kBlank,    // has never taken a ticket
+  kEmpty,    // a member that waits for its group's data, perhaps after damage
+  kIntact,   // has a checkpoint and a log
   kDamaged,  // cannot be opened
 };
 
@@ -100,9 +100,9 @@ enum class Disk : uint8_t {
 struct Peers {
   std::vector<Address> listed;  // The other nodes that a blank node asks.
   Address listed_as;            // This node's own entry in that list, if it has one.
-  bool may_add = false;  // May become a new member, and not just replace one.
+  bool may_add = false;         // May become a new member, and not just replace one.
   bool bootstrap = false;       // raft.bootstrap.
-  bool first = false;  // Has the lowest id in the list.
+  bool first = false;           // Has the lowest id in the list.
   bool cluster_enabled = false;
   uint64_t voters_max = 0;  // raft.replication-factor.
   bool sets_users = false;  // The configuration has a password or users.
@@ -123,7 +123,7 @@ struct NodeView {
   bool removed = false;         // The group has removed this member, or has replaced its disk.
   bool maybe_short = false;     // The log may lack entries that the node has acknowledged.
   bool diverged = false;        // The node keeps committed entries that its leader lacks.
-  bool distrusted = false;  // The state differs from the group's, although the log does not.
+  bool distrusted = false;      // The state differs from the group's, although the log does not.
   raft::NodeId leader = raft::kNoNode;
   raft::Term last_term = 0;
   // If the disk is not intact: the index of a remaining checkpoint, or 0.
@@ -172,5 +172,35 @@ struct Surveyed {
   std::string error;
   bool refused = false;  // A process listens there, but the handshake fails.
 };
+
+// The states in which a node refuses clients, in order of severity. A node reports the most severe
+// one that applies. Errors, /health and RAFT.STATUS all begin with the state's name.
+enum class State : uint8_t {
+  kServing,
+  kWaiting,  // The node lacks something that may arrive by itself.
+  kBlank,    // The node belongs to no group.
+  kBehind,   // The node or its group lacks acknowledged writes.
+  kBarred,   // The group has moved on without the node.
+};
+
+std::string_view NameOf(State state);
+
+// The kiwi-ctl subcommand that ends a lasting state. An enum, so that the simulator can follow it.
+enum class Advice : uint8_t { kNone, kCreate, kAdd, kReplace, kRecover };
+
+struct Condition {
+  State state = State::kServing;
+  std::string reason;
+  Advice advice = Advice::kNone;
+
+  // Returns "STATE: reason; advice".
+  std::string ToString() const;
+  bool Valid() const { return state <= State::kBarred && advice <= Advice::kRecover; }
+  static auto Fields(auto& c) { return std::tie(c.state, c.reason, c.advice); }
+  bool operator==(const Condition&) const = default;
+};
+
+// Returns the condition of a node that is not blank. NextStep gives that of a blank one.
+Condition ConditionOf(const NodeView& node);
 
 }  // namespace kiwi::identity

@@ -6,7 +6,7 @@
 
 #include "base/coding.h"
 #include "membership/impl.h"
-#include "membership/service_kinds.h"
+#include "membership/peer_router.h"
 
 namespace kiwi::membership {
 namespace {

@@ -8,7 +8,7 @@
 #include "base/log.h"
 #include "base/random.h"
 #include "config/members.h"
-#include "identity/founding.h"
+#include "identity/admission.h"
 #include "membership/impl.h"
 #include "net/resolver.h"
 

@@ -12,7 +12,6 @@
 #include "base/status.h"
 #include "membership/address_book.h"
 #include "membership/cluster_options.h"
-#include "membership/node_set.h"
 #include "raft/node/node.h"
 #include "raft/transport/transport.h"
 

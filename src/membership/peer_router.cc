@@ -7,7 +7,6 @@
 #include "datadir/log_summary.h"
 #include "membership/health_check.h"
 #include "membership/impl.h"
-#include "membership/service_kinds.h"
 #include "pubsub/pubsub.h"
 
 namespace kiwi::membership {
@@ -49,7 +48,7 @@ void PeerRouter::MembersChanged(const raft::Membership& changed) {
   parts_.addresses->SetMembership(membership, parts_.removal->removed());
 }
 
-void PeerRouter::TellTime(int64_t leader_us) {
+void PeerRouter::BroadcastTime(int64_t leader_us) {
   // The caller holds the node's lock, so the list of members comes from the transport. A member that
   // misses this message gets the next one.
   for (const raft::PeerLinkStats& link : parts_.transport->stats()) {
@@ -137,7 +136,7 @@ void PeerRouter::OnSyncedRequest(raft::NodeId from, std::string_view payload) {
 
 void PeerRouter::OnSyncedReply(raft::NodeId from, std::string_view payload) {
   raft::LogIndex index = 0;
-  if (Get(&payload, &index)) parts_.node->replicas().OnSyncedTold(from, index);
+  if (Get(&payload, &index)) parts_.node->replicas().OnSyncedReply(from, index);
 }
 
 void PeerRouter::OnServiceUp(raft::NodeId peer) {

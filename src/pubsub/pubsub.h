@@ -23,7 +23,7 @@
 #include "commands/views/pubsub_view.h"
 #include "pubsub/channels.h"
 #include "pubsub/holdback_queue.h"
-#include "raft/snapshot/host.h"
+#include "raft/snapshot/transfer.h"
 #include "replication/feed.h"
 
 namespace kiwi::pubsub {

@@ -15,15 +15,12 @@
 #include "server/stats/shard_stats.h"
 #include "shard/balancer/agent.h"
 #include "shard/balancer/balancer.h"
-#include "shard/balancer/health_cache.h"
 #include "shard/directory/check_in_service.h"
 #include "shard/directory/directory_service.h"
 #include "shard/migration/migrator.h"
-#include "shard/migration/step_server.h"
-#include "shard/node/service.h"
-#include "shard/publish/receiver.h"
-#include "shard/publish/sender.h"
-#include "shard/shared/change_forwarder.h"
+#include "shard/migration/steps.h"
+#include "shard/node/local_shard.h"
+#include "shard/publish/relay.h"
 #include "shard/shared/distributor.h"
 
 namespace kiwi::server {

@@ -10,9 +10,8 @@
 
 #include "base/random.h"
 #include "datadir/identity.h"
-#include "datadir/unclean_shutdown_marker.h"
+#include "datadir/log_summary.h"
 #include "identity/admission.h"
-#include "identity/founding.h"
 #include "identity/protocol.h"
 #include "identity/recovery.h"
 

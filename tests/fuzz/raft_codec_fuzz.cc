@@ -8,7 +8,6 @@
 #include "base/coding.h"
 #include "base/fields.h"
 #include "base/hash.h"
-#include "raft/core/codec.h"
 #include "raft/core/message.h"
 
 namespace {

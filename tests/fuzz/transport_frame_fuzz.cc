@@ -8,10 +8,9 @@
 #include <vector>
 
 #include "base/fields.h"
-#include "raft/core/codec.h"
+#include "raft/core/message.h"
 #include "raft/transport/frame.h"
 #include "raft/transport/handshake.h"
-#include "raft/transport/message_body.h"
 #include "raft/transport/transport.h"
 
 namespace {

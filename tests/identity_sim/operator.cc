@@ -4,7 +4,6 @@
 #include <set>
 
 #include "identity/admission.h"
-#include "identity/founding.h"
 #include "identity/recovery.h"
 #include "identity_sim/ledger.h"
 #include "identity_sim/mutant.h"

@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "identity/admission.h"
-#include "identity/founding.h"
 #include "identity_sim/ledger.h"
 #include "identity_sim/mutant.h"
 #include "identity_sim/shards.h"

@@ -11,8 +11,8 @@
 #include <vector>
 
 #include "base/function_ref.h"
-#include "identity/condition.h"
 #include "identity/protocol.h"
+#include "identity/view.h"
 #include "identity_sim/state.h"
 
 namespace kiwi::identity::sim {

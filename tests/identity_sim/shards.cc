@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "identity/founding.h"
+#include "identity/admission.h"
 #include "identity_sim/action.h"
 #include "identity_sim/ledger.h"
 #include "identity_sim/mutant.h"

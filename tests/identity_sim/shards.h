@@ -2,7 +2,7 @@
 // check in, act as witnesses, exchange directories and users, and migrate slots.
 #pragma once
 
-#include "identity/condition.h"
+#include "identity/view.h"
 #include "identity_sim/servers.h"
 #include "identity_sim/state.h"
 #include "shard/core/check_in.h"

@@ -12,7 +12,6 @@
 
 #include "base/function_ref.h"
 #include "base/random.h"
-#include "identity/condition.h"
 #include "identity/protocol.h"
 #include "identity/view.h"
 #include "shard/core/migration.h"
@@ -54,7 +53,7 @@ struct Log {
   size_t tip = 0;            // The last committed entry, in State::parents.
   Writes writes;
   std::shared_ptr<const shard::ShardState> shard;  // Null in a cluster without shards.
-  uint64_t users = 0;  // version of the users
+  uint64_t users = 0;                              // version of the users
 };
 
 // A data directory.

@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <cstdio>
 
-#include "raft/core/codec.h"
 #include "raft/core/core.h"
+#include "raft/core/message.h"
 
 namespace kiwi::sim {
 

@@ -8,8 +8,8 @@
 #include <vector>
 
 #include "base/status.h"
-#include "shard/core/directory.h"
 #include "shard/core/slots.h"
+#include "shard/core/state.h"
 
 namespace kiwi::commands {
 

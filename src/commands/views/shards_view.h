@@ -8,7 +8,6 @@
 #include <vector>
 
 #include "base/status.h"
-#include "shard/core/directory.h"
 #include "shard/core/directory_change.h"
 #include "shard/core/report.h"
 #include "shard/core/slots.h"

@@ -8,7 +8,6 @@
 #include "datadir/log_summary.h"
 #include "datadir/repair.h"
 #include "datadir/state_store.h"
-#include "datadir/unclean_shutdown_marker.h"
 #include "keyspace/checkpoint_file.h"
 #include "raft/storage/open_log.h"
 #include "storage/fs/filesystem.h"

@@ -10,7 +10,7 @@
 
 #include "base/status.h"
 #include "ctl/offline/scratch_dir.h"
-#include "datadir/checkpoint_host.h"
+#include "datadir/state_store.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/checkpoint_loader.h"
 #include "shard/core/state.h"

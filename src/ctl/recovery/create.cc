@@ -9,7 +9,6 @@
 #include "base/random.h"
 #include "config/ini_file.h"
 #include "identity/admission.h"
-#include "identity/founding.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {

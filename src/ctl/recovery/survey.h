@@ -8,8 +8,8 @@
 #include <vector>
 
 #include "ctl/recovery/sources.h"
-#include "identity/condition.h"
 #include "identity/protocol.h"
+#include "identity/view.h"
 #include "shard/core/generation.h"
 
 namespace kiwi::ctl {

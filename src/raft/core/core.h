@@ -61,11 +61,11 @@ struct CoreOptions {
   int heartbeat_ticks = 1;
   bool pre_vote = true;
   bool check_quorum = true;
-  uint64_t max_message_bytes = 1 << 20;  // entry bytes in one append
+  uint64_t max_message_bytes = 1 << 20;           // entry bytes in one append
   size_t max_inflight_messages = 256;             // per follower in replicate state
   uint64_t max_inflight_bytes = 64ULL << 20;      // per follower
   uint64_t max_uncommitted_bytes = 256ULL << 20;  // further proposals get kBusy
-  uint64_t max_committed_bytes = 16ULL << 20;  // committed bytes in one Ready
+  uint64_t max_committed_bytes = 16ULL << 20;     // committed bytes in one Ready
   // Limits for durable entries that stay in memory, for the applier and for followers that lag a
   // little.
   uint64_t max_tail_bytes = 1 << 20;
@@ -90,7 +90,7 @@ struct CoreOptions {
 enum class StateTrust : uint8_t {
   kTrusted,
   kDistrusted,  // The node does not campaign. It still stores entries and votes.
-  kReplace,  // The node also requests a snapshot, and is kDistrusted after installing it.
+  kReplace,     // The node also requests a snapshot, and is kDistrusted after installing it.
 };
 
 class Core {
@@ -243,7 +243,7 @@ class Core {
   struct Recovery {
     bool vote_lost = false;
     bool term_known = true;  // No forgotten vote can affect this term or a later one.
-    uint64_t nonce = 0;  // Distinguishes this recovery's responses from earlier ones.
+    uint64_t nonce = 0;      // Distinguishes this recovery's responses from earlier ones.
     // The remaining fields refer to the leader of this term.
     Term term = 0;
     LogIndex matched = 0;            // This log matches the leader's up to here.
@@ -281,7 +281,7 @@ class Core {
   void RecordVote(NodeId id, bool granted);
   void CountVotes();
   void CountOwnVote();
-  void TellCommit(Message* m) const;
+  void AttachCommitIndex(Message* m) const;
   void LearnCommit(const Message& m);
   void HandleVote(const Message& m);
   void HandleVoteResponse(const Message& m);

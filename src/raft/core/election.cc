@@ -85,7 +85,7 @@ void Core::StartElection(ElectionKind kind) {
     m.log_term = log_.LastTerm();
     m.force = forced_election_;
     m.in_every_quorum = InEveryQuorum();
-    TellCommit(&m);
+    AttachCommitIndex(&m);
     Send(std::move(m));
   }
   if (pre || KIWI_MUTANT(kSelfVoteBeforePersist)) {
@@ -141,7 +141,7 @@ void Core::HandleVote(const Message& m) {
   response.to = m.from;
   response.reject = !grant;
   response.term = grant ? m.term : term_;
-  if (!grant) TellCommit(&response);
+  if (!grant) AttachCommitIndex(&response);
   Send(std::move(response));
   // If two nodes ask at once, the one with the lower id gives up. Otherwise both would become candidates and vote
   // for themselves.
@@ -155,7 +155,7 @@ void Core::HandleVote(const Message& m) {
 // Vote requests and rejections carry the commit index. A membership takes effect only when applied,
 // so the remaining members may need votes of removed ones until they learn that the change is
 // committed. A removed node that knows this never campaigns, however long its log is.
-void Core::TellCommit(Message* m) const {
+void Core::AttachCommitIndex(Message* m) const {
   m->commit = commit_;
   m->context = log_.TermAt(commit_).value_or(0);
 }

@@ -58,7 +58,7 @@ struct Message {
   bool force = false;
   bool in_every_quorum = false;  // kVote, kPreVote: nothing can be committed without the candidate
   bool vote_lost = false;        // kRecovery: the node may have lost its term and vote
-  bool wants_snapshot = false;  // kHeartbeatResponse: the node needs a snapshot before any entries
+  bool wants_snapshot = false;   // kHeartbeatResponse: the node needs a snapshot before any entries
 };
 
 enum class ConfChangeType : uint8_t {
@@ -99,5 +99,14 @@ struct ConfChange {
 // Payload of a kConfChange entry (docs/formats.md). Decoding fails like DecodeMessage.
 std::string EncodeConfChange(const ConfChange& change);
 Result<ConfChange> DecodeConfChange(std::string_view bytes);
+
+// Wire format of Raft messages (docs/formats.md). A message starts with a version and ends with a
+// checksum. The decoder validates every length and count.
+
+// Appends one message to *out.
+void EncodeMessage(const Message& message, std::string* out);
+// Decodes exactly one message, and copies its payloads. Returns kSerialization for an unknown
+// format version, and kCorruption for any other defect.
+Result<Message> DecodeMessage(std::string_view bytes);
 
 }  // namespace kiwi::raft

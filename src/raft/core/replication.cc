@@ -211,7 +211,7 @@ void Core::AppendEntries(Message& m) {
     response.index = m.index;
     response.reject_hint = log_.FindConflict(m.index, m.log_term);
     response.log_term = log_.TermAt(response.reject_hint).value_or(0);
-    TellCommit(&response);
+    AttachCommitIndex(&response);
     Send(std::move(response));
     return;
   }
@@ -328,7 +328,7 @@ void Core::HandleAppendResponse(const Message& m) {
       m.reject ? std::pair(m.commit, m.context) : std::pair(m.index, m.log_term);
   if (LacksEntry(committed, committed_term))
     return OnFollowerDiverged(*pr, committed, committed_term);
-  if (m.index > log_.LastIndex()) return;  // The response is about another log.
+  if (m.index > log_.LastIndex()) return;   // The response is about another log.
   if (m.index < pr->snapshot_from) return;  // Only the snapshot's acknowledgement counts.
   if (m.reject) {
     LogIndex hint = std::min(m.reject_hint, log_.LastIndex());

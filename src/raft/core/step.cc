@@ -115,7 +115,7 @@ void Core::HandleStaleTerm(const Message& m) {
   } else if (IsVoteRequest(m.type)) {
     response.type = m.type == MessageType::kPreVote ? MessageType::kPreVoteResponse
                                                     : MessageType::kVoteResponse;
-    TellCommit(&response);
+    AttachCommitIndex(&response);
   } else {
     return;
   }

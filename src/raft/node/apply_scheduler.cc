@@ -11,7 +11,6 @@
 #include "base/log.h"
 #include "raft/core/confchange.h"
 #include "raft/node/entry_codec.h"
-#include "raft/node/entry_spans.h"
 #include "raft/node/entry_trace.h"
 
 namespace kiwi::raft {

@@ -17,8 +17,7 @@
 #include "base/mutex.h"
 #include "base/thread.h"
 #include "metrics/histogram.h"
-#include "raft/node/applied_state.h"
-#include "raft/node/checkpointer.h"
+#include "raft/node/checkpoint_scheduler.h"
 #include "raft/node/entry_clock.h"
 #include "raft/node/node_options.h"
 #include "raft/node/poison_resolver.h"
@@ -38,7 +37,7 @@ class ApplyScheduler {
     PoisonResolver* poison = nullptr;
     EntryClock* entry_clock = nullptr;
     AppliedState* applied = nullptr;
-    Checkpointer* checkpoints = nullptr;
+    CheckpointScheduler* checkpoints = nullptr;
     Proposer* proposer = nullptr;
     RaftDriver* driver = nullptr;
     std::function<void()> schedule_worker;  // Asks a worker to call ApplyCommitted soon.
@@ -86,17 +85,15 @@ class ApplyScheduler {
 
   const NodeOptions& options_;
   const Parts parts_;
-  std::atomic<bool> apply_wanted_{
-      false};  // Checked by the holder of mu_ after it unlocks.
+  std::atomic<bool> apply_wanted_{false};  // Checked by the holder of mu_ after it unlocks.
   metrics::HistogramCell<metrics::CoarseBuckets> apply_times_;  // Written only under mu_.
 
   Mutex mu_;
   std::deque<Committed> applying_ KIWI_GUARDED_BY(mu_);
-  bool mid_entry_ KIWI_GUARDED_BY(mu_) =
-      false;  // A net loop left the first entry half applied.
+  bool mid_entry_ KIWI_GUARDED_BY(mu_) = false;  // A net loop left the first entry half applied.
   PoisonTracker tracker_ KIWI_GUARDED_BY(mu_);
   bool mark_stored_ KIWI_GUARDED_BY(mu_) = false;
-  Checkpointer::Growth since_checkpoint_ KIWI_GUARDED_BY(mu_);
+  CheckpointScheduler::Growth since_checkpoint_ KIWI_GUARDED_BY(mu_);
 };
 
 }  // namespace kiwi::raft

@@ -135,11 +135,11 @@ void AppendGuard(const Guard& guard, std::string* out) {
 }
 
 void SealGuard(std::string* records) {
-  std::string_view behind = std::string_view(*records).substr(1);
+  std::string_view rest = std::string_view(*records).substr(1);
   Guard guard;
-  KIWI_CHECK(ReadGuard(&behind, &guard), "the records do not begin with a guard");
+  KIWI_CHECK(ReadGuard(&rest, &guard), "the records do not begin with a guard");
   std::string length;
-  PutFixed(&length, static_cast<uint32_t>(behind.size()));
+  PutFixed(&length, static_cast<uint32_t>(rest.size()));
   length.copy(records->data() + 1, length.size());
 }
 

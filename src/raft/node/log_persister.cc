@@ -174,7 +174,7 @@ void LogPersister::DelayForGroupCommit() {
   const size_t answered = parts_.proposer->CountAppended();
   parts_.driver->Update([](Core&) {});
   if (!group_commit_delay_.Begin(answered, queue.size())) return;
-  const int64_t delay_ns = std::min(parts_.writer->sync_ns() / 2, kGroupCommitDelayNsMax);
+  const int64_t delay_ns = std::min(parts_.writer->average_sync_ns() / 2, kGroupCommitDelayNsMax);
   const uint64_t begin = Ticks::Now();
   while (!parts_.driver->stopping() && !group_commit_delay_.Complete(queue.size())) {
     const int64_t left_ns = delay_ns - NsSince(begin);

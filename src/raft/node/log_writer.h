@@ -5,24 +5,155 @@
 // syncs next (SyncPolicy).
 #pragma once
 
+#include <algorithm>
 #include <atomic>
 #include <chrono>
 #include <cstddef>
 #include <cstdint>
+#include <limits>
+#include <memory>
+#include <optional>
+#include <utility>
+#include <vector>
 
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "metrics/histogram.h"
 #include "metrics/peak.h"
+#include "raft/core/message.h"
+#include "raft/core/ready.h"
 #include "raft/core/storage.h"
 #include "raft/core/types.h"
-#include "raft/node/log_work.h"
 #include "raft/node/node_options.h"
-#include "raft/node/sync_policy.h"
-#include "raft/node/synced_mark.h"
+#include "raft/node/state_machine.h"
 
 namespace kiwi::raft {
+
+// Writes of this size are left to the log thread, because other owners may be net loops.
+inline constexpr size_t kInlineWriteBytesMax = 4 << 20;
+
+// One atomic write of the log, and the messages that must wait for it.
+struct LogWork {
+  std::vector<Entry> entries;
+  HardState hard_state;
+  bool has_hard_state = false;
+  bool must_sync = false;  // Votes, terms, memberships and snapshots are synced in every mode.
+  std::optional<Membership> membership;
+  std::optional<SnapshotMeta> snapshot;
+  std::shared_ptr<SnapshotStage> stage;  // the data of `snapshot`
+  uint64_t ready_number = 0;
+  std::vector<Message> messages;
+
+  bool persists() const {
+    return !entries.empty() || has_hard_state || membership.has_value() || snapshot.has_value();
+  }
+  bool empty() const { return !persists() && messages.empty(); }
+  size_t entry_bytes() const {
+    size_t bytes = 0;
+    for (const Entry& entry : entries) bytes += entry.bytes().size();
+    return bytes;
+  }
+};
+
+// Collects the core's Readys into the next write of the log. Guarded by the core's lock.
+class LogWorkBuilder {
+ public:
+  // Call once with the hard state stored in the log.
+  void Open(const HardState& stored) { written_ = stored; }
+
+  // Moves the parts of `ready` that concern the log into the next write. `stage` holds the data of its snapshot, if any.
+  void Add(Ready* ready, const std::shared_ptr<SnapshotStage>& stage);
+  void AddMembership(const Membership& membership);
+  // Returns true if everything that was added is durable already, so that TakeMessages need not wait.
+  bool all_durable() const { return !writing_ && !next_.persists(); }
+  std::vector<Message> TakeMessages() { return std::exchange(next_.messages, {}); }
+
+  const LogWork& next() const { return next_; }
+  // Returns the next write. Unless it is empty, it is in progress until OnPersisted.
+  LogWork Take();
+  void OnPersisted() { writing_ = false; }
+
+ private:
+  LogWork next_;
+  bool writing_ = false;
+  HardState written_;
+  std::optional<HardState> unwritten_;
+};
+
+// Decides which thread syncs the log. The proposing thread saves two handoffs, but stalls a net
+// loop; the log thread lets the loops continue. Decision 012 has the measurements.
+//
+// Only the log's owner calls Note and average_sync_ns. Any thread may call Inline.
+class SyncPolicy {
+ public:
+  // Syncs run inline while they take less than `quick_us`.
+  explicit SyncPolicy(int64_t quick_us) : quick_ns_(quick_us * 1000) {}
+
+  bool Inline() const { return inline_.load(std::memory_order_relaxed); }
+
+  int64_t average_sync_ns() const { return average_sync_ns_; }
+
+  void Note(int64_t ns) {
+    // A stall counts in full and fades slowly, so a stalling disk delays a net loop only once.
+    const bool stalled = ns > kStall * quick_ns_;
+    average_sync_ns_ = average_sync_ns_ == kUnknown || stalled
+                           ? ns
+                           : average_sync_ns_ + (ns - average_sync_ns_) / kSmoothing;
+    inline_.store(average_sync_ns_ < quick_ns_, std::memory_order_relaxed);
+  }
+
+ private:
+  static constexpr int64_t kUnknown = std::numeric_limits<int64_t>::max();
+  static constexpr int64_t kStall = 20;
+  static constexpr int64_t kSmoothing = 8;
+
+  const int64_t quick_ns_;
+  std::atomic<bool> inline_{false};  // false until the first sync is timed
+  int64_t average_sync_ns_ = kUnknown;
+};
+
+// Tracks how much of the log is durable. With raft.fsync everysec or no, entries are committed and
+// applied before they are durable, and clients may wait for that (WAITAOF). One writer and one
+// syncer may use it concurrently.
+class SyncedMark {
+ public:
+  // Returns the index up to which the log is durable.
+  LogIndex index() const {
+    MutexLock lock(mu_);
+    return synced_;
+  }
+
+  // Call before a write that may replace the entries from `first` on.
+  void Replacing(LogIndex first) {
+    MutexLock lock(mu_);
+    for (LogIndex* mark : {&last_, &covered_, &synced_}) *mark = std::min(*mark, first - 1);
+  }
+  // Call after a write with its last index, or 0 if it had no entries. A synced write covers all
+  // earlier ones.
+  void Written(LogIndex last, bool synced) {
+    MutexLock lock(mu_);
+    if (last != 0) last_ = last;
+    if (synced) synced_ = last_;
+  }
+
+  // Call these two around a sync. It covers the entries that were written when it began, and were
+  // not replaced since.
+  void SyncBegins() {
+    MutexLock lock(mu_);
+    covered_ = last_;
+  }
+  void SyncDone() {
+    MutexLock lock(mu_);
+    synced_ = std::max(synced_, covered_);
+  }
+
+ private:
+  mutable Mutex mu_;
+  LogIndex last_ KIWI_GUARDED_BY(mu_) = 0;     // last written index
+  LogIndex covered_ KIWI_GUARDED_BY(mu_) = 0;  // covered by the latest sync to begin
+  LogIndex synced_ KIWI_GUARDED_BY(mu_) = 0;
+};
 
 class LogWriter {
  public:
@@ -38,11 +169,11 @@ class LogWriter {
   // Wakes the log thread, or keeps it from sleeping next time.
   void Wake() KIWI_EXCLUDES(mu_);
   // Makes the log thread wait for Wake, for at most `timeout`.
-  void Sleep(std::chrono::nanoseconds patience) KIWI_EXCLUDES(mu_);
+  void Sleep(std::chrono::nanoseconds timeout) KIWI_EXCLUDES(mu_);
 
   // --- For the log's owner only ---
   Status Write(const LogWork& work, bool sync);
-  int64_t sync_ns() const { return policy_.sync_ns(); }
+  int64_t average_sync_ns() const { return policy_.average_sync_ns(); }
 
   // --- For any thread ---
   // Syncs earlier unsynced writes.

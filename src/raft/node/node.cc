@@ -210,7 +210,7 @@ NodeStatus Node::GetStatus() const {
   status.log_syncs = writer_.syncs();
   status.proposals_waiting = proposer_.queue().size();
   status.forwarded_bytes = proposer_.forwarded_bytes();
-  const Checkpointer::Stats checkpoints = checkpoints_.stats();
+  const CheckpointScheduler::Stats checkpoints = checkpoints_.stats();
   status.checkpoints = checkpoints.done;
   status.checkpoint_running = checkpoints.running;
   status.checkpoint_ok = checkpoints.ok;

@@ -3,7 +3,7 @@
 //   RaftDriver        owns the core, passes it ticks and messages, and distributes its Readys
 //   Proposer          batches or forwards proposals, and settles them with the ProposalTracker
 //   LogPersister      writes, compacts and recovers the log
-//   ApplyScheduler    applies committed entries, and begins the checkpoints that the Checkpointer writes
+//   ApplyScheduler    applies committed entries, and begins the checkpoints that the CheckpointScheduler writes
 //   ReadIndexTracker  decides when reads are linearizable
 //   ReplicaProgress   counts the members that have a write
 //   PoisonResolver    gets the cluster past a record that no node can apply
@@ -36,8 +36,8 @@ namespace kiwi::raft {
 
 // Maintained by the owner of the node's files. Thread-safe.
 struct DamageStats {
-  std::atomic<uint64_t> found{0};  // damage found since the start
-  std::atomic<uint64_t> scrubs{0};  // complete passes over all files
+  std::atomic<uint64_t> found{0};     // damage found since the start
+  std::atomic<uint64_t> scrubs{0};    // complete passes over all files
   std::atomic<bool> unhealed{false};  // A damaged file is still in use.
 };
 
@@ -147,7 +147,7 @@ class Node {
   const Proposer& proposer() const { return proposer_; }
   LogPersister& persister() { return persister_; }
   ApplyScheduler& applier() { return applier_; }
-  Checkpointer& checkpoints() { return checkpoints_; }
+  CheckpointScheduler& checkpoints() { return checkpoints_; }
   ReplicaProgress& replicas() { return replicas_; }
   Handover& handover() { return handover_; }
   PoisonResolver& poison() { return poison_; }
@@ -170,7 +170,7 @@ class Node {
   LogFetcher fetcher_;
   EntryClock entry_clock_;
   AppliedState applied_;
-  Checkpointer checkpoints_;
+  CheckpointScheduler checkpoints_;
   LogWriter writer_;
   ReadIndexTracker reads_;
   Proposer proposer_;

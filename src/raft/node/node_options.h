@@ -17,7 +17,7 @@ enum class FsyncMode : uint8_t { kAlways, kEverysec, kNo };
 // by asking a quorum.
 enum class ReadMode : uint8_t { kLease, kReadIndex };
 
-// When checkpoints are written, and how fast. Changed at run time by Checkpointer::SetPolicy.
+// When checkpoints are written, and how fast. Changed at run time by CheckpointScheduler::SetPolicy.
 struct CheckpointPolicy {
   // A checkpoint is due once the log has grown by this many bytes and by this share of the state's size.
   uint64_t growth_bytes = 48ULL << 20;
@@ -35,18 +35,18 @@ struct NodeOptions {
   bool log_on_disk = true;           // Without a disk, no entry ever counts as synced.
   size_t max_entry_bytes = 1 << 20;  // of the records batched into one entry
   CheckpointPolicy checkpoints;
-  int64_t storage_retry_ms = 200;  // retry interval of a failed log
+  int64_t storage_retry_ms = 200;      // retry interval of a failed log
   int64_t checkpoint_retry_ms = 1000;  // minimum pause after a failed checkpoint
   // While syncs take less than this, the proposing thread syncs the log itself, because a handoff
   // to the log thread costs more (SyncPolicy). 0: never.
   int64_t inline_sync_us = 300;
-  EntryTime clock;  // the state machine's replicated clock at start
+  EntryTime clock;     // the state machine's replicated clock at start
   ApplyMark last_run;  // The mark of the previous run.
   ReadMode read_mode = ReadMode::kLease;
   // Reads and writes wait this long for a leader. A write in doubt waits twice as long for its outcome.
   int64_t leader_wait_ms = 1500;
-  size_t forward_window_bytes = 32 << 20;  // of forwarded writes in flight
-  uint64_t incarnation = 0;  // the log's InitialState::incarnation
+  size_t forward_window_bytes = 32 << 20;      // of forwarded writes in flight
+  uint64_t incarnation = 0;                    // the log's InitialState::incarnation
   uint64_t feature_level = kBaseFeatureLevel;  // highest level of the state machine
 
   int64_t tick_ns() const { return core.tick_ms * 1'000'000; }

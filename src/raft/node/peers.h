@@ -28,8 +28,8 @@ class Peers {
   // until then, because a restart could still need their votes.
   virtual void MembersChanged(const Membership& membership) = 0;
   // Sends the leader's time of the replicated clock to all members.
-  virtual void TellTime(int64_t /*leader_us*/) {}
-  // Asks a member how much of its log is durable. The answer goes to ReplicaProgress::OnSyncedTold.
+  virtual void BroadcastTime(int64_t /*leader_us*/) {}
+  // Asks a member how much of its log is durable. The answer goes to ReplicaProgress::OnSyncedReply.
   virtual void AskSynced(NodeId /*peer*/, LogIndex /*wanted*/) {}
   // Sends an encoded PoisonReport, which may be lost. It goes to PoisonResolver::OnReport.
   virtual void SendPoisonReport(NodeId /*peer*/, const std::string& /*report*/) {}

@@ -11,11 +11,11 @@
 
 #include "base/clock.h"
 #include "base/mutex.h"
-#include "raft/node/applied_state.h"
 #include "raft/node/node_options.h"
 #include "raft/node/peers.h"
 #include "raft/node/poison_tracker.h"
 #include "raft/node/raft_driver.h"
+#include "raft/node/state_machine.h"
 
 namespace kiwi::raft {
 

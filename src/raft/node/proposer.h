@@ -2,9 +2,11 @@
 // forwards them to the leader. Afterwards it retries or fails them as the ProposalTracker decides.
 #pragma once
 
+#include <algorithm>
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
+#include <deque>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -15,19 +17,63 @@
 #include "base/mutex.h"
 #include "base/random.h"
 #include "raft/core/core.h"
-#include "raft/node/applied_state.h"
-#include "raft/node/checkpointer.h"
+#include "raft/core/types.h"
+#include "raft/node/checkpoint_scheduler.h"
 #include "raft/node/entry_clock.h"
 #include "raft/node/forwarding.h"
 #include "raft/node/log_writer.h"
 #include "raft/node/node_options.h"
 #include "raft/node/peers.h"
-#include "raft/node/priority_throttle.h"
 #include "raft/node/proposal.h"
 #include "raft/node/proposal_tracker.h"
 #include "raft/node/state_machine.h"
 
 namespace kiwi::raft {
+
+// Limits how many low-priority writes a leader batches ahead of its applier. Writes are applied in
+// log order, so an urgent one waits for all that were batched before it. Guarded by the proposer's
+// lock.
+class PriorityThrottle {
+ public:
+  // Notes that the entry at `index` holds `bytes` of less urgent writes.
+  void Add(LogIndex index, size_t bytes) {
+    if (bytes == 0) return;
+    entries_.push_back({index, bytes});
+    bytes_ += bytes;
+  }
+  // Notes that an entry was committed `ns` after it was built.
+  void NoteCommitted(int64_t ns) {
+    average_commit_ns_ += (std::min(ns, kLongestNs) - average_commit_ns_) / 8;
+  }
+  // Returns how many more bytes keep the applier busy until the next entry is committed.
+  size_t Room(LogIndex applied) {
+    while (!entries_.empty() && entries_.front().index <= applied) {
+      bytes_ -= entries_.front().bytes;
+      entries_.pop_front();
+    }
+    const size_t wanted =
+        kLeastBytes + kBytesPerUs * static_cast<size_t>(average_commit_ns_ / 1000);
+    return wanted > bytes_ ? wanted - bytes_ : 0;
+  }
+  // Forgets all entries. Call when the leader changes, because they may never be applied.
+  void Clear() {
+    entries_.clear();
+    bytes_ = 0;
+  }
+
+ private:
+  static constexpr size_t kLeastBytes = size_t{16} << 10;
+  static constexpr size_t kBytesPerUs = 16;  // slightly below the apply rate of small SETs
+  static constexpr int64_t kLongestNs = 50'000'000;
+
+  struct Batched {
+    LogIndex index;
+    size_t bytes;
+  };
+  std::deque<Batched> entries_;
+  size_t bytes_ = 0;
+  int64_t average_commit_ns_ = 0;
+};
 
 // Thread-safe. Its lock is taken after the core's, and Proposal::Failed may run under both.
 class Proposer final : public ForwardedProposals {
@@ -38,7 +84,7 @@ class Proposer final : public ForwardedProposals {
     Clock* clock = nullptr;
     EntryClock* entry_clock = nullptr;
     const AppliedState* applied = nullptr;
-    const Checkpointer* checkpoints = nullptr;
+    const CheckpointScheduler* checkpoints = nullptr;
     LogWriter* writer = nullptr;
   };
   // Arguments of one call of Batch.

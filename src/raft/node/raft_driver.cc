@@ -7,7 +7,6 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "raft/node/entry_spans.h"
 #include "raft/node/entry_trace.h"
 
 namespace kiwi::raft {
@@ -214,17 +213,17 @@ void RaftDriver::BeginLeading() {
     return;
   leading_term_ = term;
   parts_.entry_clock->BeginLeading();
-  TellTime();
+  BroadcastTime();
   parts_.proposer->Unblock();
 }
 
-void RaftDriver::TellTime() {
+void RaftDriver::BroadcastTime() {
   if (core_->role() != Role::kLeader || leading_term_ != core_->term() ||
       membership_.members.size() < 2)
     return;
   const int64_t now_us = parts_.entry_clock->WallUs();
   parts_.entry_clock->Heard(now_us);
-  peers_->TellTime(now_us);
+  peers_->BroadcastTime(now_us);
 }
 
 void RaftDriver::PublishLease() {
@@ -255,7 +254,7 @@ bool RaftDriver::Tick() {
     if (core_->term() == 0 && !membership_.voters.empty() &&
         membership_.voters.front() == core_->id())
       (void)core_->Campaign();
-    if (ticks_ % kTicksBetweenTimeMessages == 0) TellTime();
+    if (ticks_ % kTicksBetweenTimeMessages == 0) BroadcastTime();
     actions = ProcessReady();
     parts_.reads->TakeExpired(/*may_catch_up=*/leader() != kNoNode && !storage_failed(),
                               &actions.reads);
@@ -454,7 +453,7 @@ bool RaftDriver::ApplyConfChange(const Entry& entry) {
   // Disconnect the old disk now, or the core would count its acknowledgements for the new one.
   if (replaces_disk && peers_ != nullptr) peers_->MembersChanged(membership_);
   log_work_.AddMembership(*next);  // Other changes reach the peers' table once durable.
-  PublishLease();  // Before a new member can acknowledge a write.
+  PublishLease();                  // Before a new member can acknowledge a write.
   KIWI_LOG(kInfo, "membership changed index={} voters={} learners={}", entry.index,
            membership_.voters.size(), membership_.learners.size());
   return removed;

@@ -17,15 +17,14 @@
 #include "base/mutex.h"
 #include "metrics/peak.h"
 #include "raft/core/core.h"
-#include "raft/node/applied_state.h"
 #include "raft/node/cluster_meter.h"
 #include "raft/node/entry_clock.h"
-#include "raft/node/log_work.h"
 #include "raft/node/log_writer.h"
 #include "raft/node/node_options.h"
 #include "raft/node/peers.h"
 #include "raft/node/proposer.h"
-#include "raft/node/read_index_tracker.h"
+#include "raft/node/read_queue.h"
+#include "raft/node/state_machine.h"
 
 namespace kiwi::raft {
 
@@ -69,7 +68,7 @@ class RaftDriver {
   // Limits what the log's owner is willing to do in one call of TakeLogWork.
   struct WorkLimits {
     bool any_work = true;
-    bool writes = true;  // If false, only messages are taken.
+    bool writes = true;          // If false, only messages are taken.
     bool inline_caller = false;  // Large writes are left to the log thread.
     bool caller_applies = false;
   };
@@ -150,7 +149,7 @@ class RaftDriver {
   void NoteLeader() KIWI_REQUIRES(mu_);
   void NoteLogState() KIWI_REQUIRES(mu_);
   void BeginLeading() KIWI_REQUIRES(mu_);
-  void TellTime() KIWI_REQUIRES(mu_);
+  void BroadcastTime() KIWI_REQUIRES(mu_);
   void CatchUpTicks() KIWI_REQUIRES(mu_);
   void SetMembership(const Membership& membership) KIWI_REQUIRES(mu_);
   void PublishLease() KIWI_REQUIRES(mu_);
@@ -175,7 +174,7 @@ class RaftDriver {
   ClusterMeter meter_ KIWI_GUARDED_BY(mu_);
   bool diverged_ KIWI_GUARDED_BY(mu_) = false;  // As last logged.
   Status storage_status_ KIWI_GUARDED_BY(mu_);
-  Term term_ KIWI_GUARDED_BY(mu_) = 0;  // as last reported to the proposer
+  Term term_ KIWI_GUARDED_BY(mu_) = 0;          // as last reported to the proposer
   Term leading_term_ KIWI_GUARDED_BY(mu_) = 0;  // the term in which it may build entries
   LogIndex snapshot_requested_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t tick_base_ns_ KIWI_GUARDED_BY(mu_) = 0;  // monotonic time of tick 0

@@ -86,7 +86,7 @@ bool ReplicaProgress::MajoritySynced(LogIndex index) {
   return false;
 }
 
-void ReplicaProgress::OnSyncedTold(NodeId from, LogIndex index) {
+void ReplicaProgress::OnSyncedReply(NodeId from, LogIndex index) {
   MutexLock lock(mu_);
   synced_[from] = index;
 }

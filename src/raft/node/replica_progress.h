@@ -10,7 +10,7 @@
 #include "raft/node/node_options.h"
 #include "raft/node/peers.h"
 #include "raft/node/raft_driver.h"
-#include "raft/node/read_index_tracker.h"
+#include "raft/node/read_queue.h"
 
 namespace kiwi::raft {
 
@@ -52,7 +52,7 @@ class ReplicaProgress {
   bool MajoritySynced(LogIndex index) KIWI_EXCLUDES(mu_);
   bool log_on_disk() const { return options_.log_on_disk; }
 
-  void OnSyncedTold(NodeId from, LogIndex index) KIWI_EXCLUDES(mu_);
+  void OnSyncedReply(NodeId from, LogIndex index) KIWI_EXCLUDES(mu_);
   void OnLinkDown(NodeId peer) KIWI_EXCLUDES(mu_);
 
  private:

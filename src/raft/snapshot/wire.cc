@@ -1,7 +1,7 @@
 #include "raft/snapshot/wire.h"
 
 #include "base/fields.h"
-#include "raft/core/codec.h"
+#include "raft/core/message.h"
 
 namespace kiwi::raft {
 namespace {

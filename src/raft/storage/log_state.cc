@@ -168,10 +168,10 @@ Result<Term> LogState::TermAt(LogIndex index) const {
                   fmt::format("entry {} is not here; the last is {}", index, last_index_));
   }
   if (index >= term_runs_.back().first) return term_runs_.back().term;
-  const auto behind =
+  const auto after =
       std::upper_bound(term_runs_.begin(), term_runs_.end(), index,
                        [](LogIndex wanted, const TermRun& run) { return wanted < run.first; });
-  return std::prev(behind)->term;
+  return std::prev(after)->term;
 }
 
 void LogState::Restore(LogIndex base_index, Term base_term) {

@@ -7,12 +7,15 @@
 #pragma once
 
 #include <cstdint>
+#include <deque>
 #include <memory>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/status.h"
 #include "raft/core/types.h"
+#include "raft/storage/log_state.h"
 #include "storage/fs/block_folder.h"
 #include "storage/fs/sectors.h"
 
@@ -23,9 +26,9 @@ inline constexpr uint64_t kFramesBegin = storage::kBlockContentBytes;
 inline constexpr char kSegmentSuffix[] = ".segment";
 
 struct SegmentHeader {
-  uint64_t number = 0;  // orders the segments
-  uint64_t epoch = 0;  // random; distinguishes this use of the file from earlier ones
-  uint64_t previous = 0;  // number of the preceding segment; 0 if none is needed
+  uint64_t number = 0;        // orders the segments
+  uint64_t epoch = 0;         // random; distinguishes this use of the file from earlier ones
+  uint64_t previous = 0;      // number of the preceding segment; 0 if none is needed
   uint64_t previous_end = 0;  // end position of the preceding segment
   // The log's last entry when the segment was begun.
   LogIndex last_index = 0;
@@ -59,7 +62,7 @@ Status CheckSegmentSize(const Segment& segment);
 struct FrameHead {
   static constexpr size_t kBytes = 25;
   enum Flag : uint8_t {
-    kState = 1,  // holds all records; the first frame of a segment
+    kState = 1,         // holds all records; the first frame of a segment
     kReplacesLog = 2,   // the log is replaced by a snapshot; entries may follow
     kUnsynced = 4,      // written without a sync
     kOlderDurable = 8,  // all older segments were durable when it was written
@@ -84,5 +87,84 @@ bool DecodeFrameHead(std::string_view bytes, uint64_t epoch, uint64_t position, 
 void PutItemHead(std::string_view key, uint64_t value_bytes, std::string* out);
 // Takes the next item from *in. Returns false if it is malformed.
 bool GetItem(std::string_view* in, std::string_view* key, std::string_view* value);
+
+// Reads the frames of a segment in order, and tells a torn write after the last complete frame from
+// damage. Not thread-safe.
+class FrameReader {
+ public:
+  // `position` must be the start of a frame. Reads the file in pieces of about `window_bytes`.
+  FrameReader(SegmentRef segment, uint64_t position, size_t window_bytes);
+
+  // Returns false if no complete frame follows, possibly because of a torn write. Returns
+  // kCorruption with file and offset for a damaged sector.
+  Result<bool> Next();
+  const FrameHead& head() const { return head_; }
+  const std::string& items() const { return items_; }
+  uint64_t begin() const { return begin_; }  // of the current frame
+  uint64_t end() const { return end_; }
+
+  // Call after Next() returned false. Returns kCorruption if a later frame proves that data at or
+  // after end() had been durable, so that the gap is damage and not a torn write.
+  Status CheckNothingFollows();
+
+  // Returns true if any frame of the segment, complete or not, proves that all older segments were
+  // durable.
+  static Result<bool> AnyProvesOlderDurable(const SegmentRef& segment);
+
+  // Returns a kCorruption status that names the file and the offset of `position`.
+  Status Damage(uint64_t position, const std::string& what) const;
+
+ private:
+  Status SectorDamage() const;
+  // Scans from end() on, across any gaps, for a frame head that `fits`. Returns its position, or 0.
+  template <typename Fits>
+  Result<uint64_t> FindHead(const Fits& fits);
+
+  const SegmentRef segment_;
+  storage::SectorReader sectors_;
+  FrameHead head_;
+  std::string items_;
+  std::string buffer_;
+  uint64_t begin_;
+  uint64_t end_;
+};
+
+// A range of frames with the entries from `first` up to the next region's first. Any later entries
+// in it have been replaced.
+struct LogRegion {
+  LogIndex first = 0;
+  SegmentRef segment;
+  uint64_t begin = 0;  // stream positions, at frame boundaries
+  uint64_t end = 0;
+};
+
+// Locates the log's entries in its segments. Consecutive frames are joined into regions of about
+// 64 KB, which keeps the table small and each read contiguous. Guarded by its owner's lock.
+class EntryPlaces {
+ public:
+  // Adds a frame whose entries start at `first`, right after the last known entry.
+  void Add(LogIndex first, const SegmentRef& segment, uint64_t begin, uint64_t end);
+  void Truncate(LogIndex from);  // Drops `from` and all later entries.
+  // Drops regions whose entries are all at or below `index`. `last` is the log's last index.
+  void Compact(LogIndex index, LogIndex last);
+  void Clear() { regions_.clear(); }
+
+  // Returns the regions that contain the entries in [lo, end).
+  std::vector<LogRegion> Find(LogIndex lo, LogIndex end) const;
+  const std::deque<LogRegion>& regions() const { return regions_; }
+
+ private:
+  std::deque<LogRegion> regions_;
+  bool cut_ = false;  // The last region ends with replaced entries.
+};
+
+uint64_t EntryItemBytes(const Entry& entry);
+void AppendEntryItem(const Entry& entry, storage::SectorWriter* writer);
+// Returns all records of the state as items, for the first frame of a segment.
+std::string StateItems(const LogState& state);
+
+// Appends the entries in [lo, end), which must lie in the region. Returns kCorruption if one is
+// missing.
+Status ReadRegion(const LogRegion& region, LogIndex lo, LogIndex end, std::vector<Entry>* entries);
 
 }  // namespace kiwi::raft

@@ -5,8 +5,7 @@
 
 #include "base/log.h"
 #include "base/random.h"
-#include "raft/storage/frame_reader.h"
-#include "raft/storage/segment_items.h"
+#include "raft/storage/segment_format.h"
 #include "storage/fs/files.h"
 
 namespace kiwi::raft {

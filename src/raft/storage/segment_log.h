@@ -20,7 +20,6 @@
 
 #include "base/mutex.h"
 #include "raft/storage/durable_log.h"
-#include "raft/storage/entry_places.h"
 #include "raft/storage/segment_format.h"
 #include "raft/storage/segment_pool.h"
 #include "storage/fs/block_folder.h"
@@ -131,7 +130,7 @@ class SegmentLog final : public DurableLog {
 
   // Used only by the mutating thread.
   bool seal_due_ = false;     // SealPrevious must follow once the newest segment is durable.
-  std::string records_;  // the next frame's items, except for entries
+  std::string records_;       // the next frame's items, except for entries
   uint64_t frame_begin_ = 0;  // position of the last frame
 
   mutable Mutex places_mu_;

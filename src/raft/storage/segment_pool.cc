@@ -85,7 +85,7 @@ Result<SegmentFile> SegmentPool::Take(uint64_t bytes) {
   grows_quickly_ = now_ns - std::exchange(taken_ns_, now_ns) < kQuickNs;
   failure_ = {};  // Lets the thread try again.
   wanted_.NotifyAll();
-  if (free_.empty() && takes_long_) {  // Do not wait for the thread on a busy disk.
+  if (free_.empty() && in_slow_io_) {  // Do not wait for the thread on a busy disk.
     const uint64_t number = ++last_number_;
     mu_.Unlock();
     Result<SegmentFile> created =
@@ -164,11 +164,11 @@ void SegmentPool::Run() {
     } else if (!unsynced_.empty()) {
       const std::shared_ptr<storage::SectorWriter> full = std::move(unsynced_.front());
       unsynced_.pop_front();
-      takes_long_ = true;
+      in_slow_io_ = true;
       mu_.Unlock();
       (void)failures_.Record(full->Sync());
       mu_.Lock();
-      takes_long_ = false;
+      in_slow_io_ = false;
     } else {
       RemoveSurplus();
     }
@@ -207,11 +207,11 @@ void SegmentPool::CreateSpare() {
   const uint64_t number = ++last_number_;
   const auto blocks = grows_quickly_ ? storage::BlockFolder::Blocks::kReserved
                                      : storage::BlockFolder::Blocks::kWritten;
-  takes_long_ = !grows_quickly_;
+  in_slow_io_ = !grows_quickly_;
   mu_.Unlock();
   Result<SegmentFile> file = Create(number, file_bytes_, blocks);
   mu_.Lock();
-  takes_long_ = false;
+  in_slow_io_ = false;
   if (file.ok()) {
     free_.push_back(*std::move(file));
   } else {

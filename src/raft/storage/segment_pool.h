@@ -74,21 +74,21 @@ class SegmentPool {
 
   mutable Mutex mu_;
   CondVar wanted_;  // signals work, or the end
-  CondVar done_;  // signals a finished piece of work
+  CondVar done_;    // signals a finished piece of work
   std::deque<SegmentFile> free_ KIWI_GUARDED_BY(mu_);
   std::deque<SegmentFile> returned_ KIWI_GUARDED_BY(mu_);  // first block not yet emptied
   std::deque<std::shared_ptr<storage::SectorWriter>> unsynced_ KIWI_GUARDED_BY(mu_);
   uint64_t last_number_ KIWI_GUARDED_BY(mu_) = 0;  // in the newest file's name
   size_t taken_ KIWI_GUARDED_BY(mu_) = 0;          // since the last Shrink
-  size_t taken_before_ KIWI_GUARDED_BY(mu_) = 0;  // between the last two Shrinks
-  size_t surplus_ KIWI_GUARDED_BY(mu_) = 0;  // free files to remove
+  size_t taken_before_ KIWI_GUARDED_BY(mu_) = 0;   // between the last two Shrinks
+  size_t surplus_ KIWI_GUARDED_BY(mu_) = 0;        // free files to remove
   bool stopped_ KIWI_GUARDED_BY(mu_) = true;
   bool busy_ KIWI_GUARDED_BY(mu_) = false;
   bool ending_ KIWI_GUARDED_BY(mu_) = false;
   int64_t taken_ns_ KIWI_GUARDED_BY(mu_) = 0;  // time of the last Take
   bool grows_quickly_ KIWI_GUARDED_BY(mu_) = false;
-  bool takes_long_ KIWI_GUARDED_BY(mu_) =
-      false;  // The thread is zeroing a new file, or syncing one.
+  bool in_slow_io_ KIWI_GUARDED_BY(mu_) =
+      false;                             // The thread is zeroing a new file, or syncing one.
   Status failure_ KIWI_GUARDED_BY(mu_);  // of the last attempt to create a file
   std::thread thread_;
 };

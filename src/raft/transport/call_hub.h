@@ -21,7 +21,6 @@
 #include "net/loop.h"
 #include "raft/transport/calls.h"
 #include "raft/transport/link.h"
-#include "raft/transport/link_security.h"
 #include "raft/transport/transport.h"
 
 namespace kiwi::raft {
@@ -85,7 +84,7 @@ class CallHub final : public Calls, private LinkOwner {
     bool local = false;
     std::unique_ptr<Link> link;
     std::map<uint64_t, OpenCall> calls;  // by id, in call order
-    size_t waiting_bytes[2] = {};  // bodies that wait for the connection, by lane
+    size_t waiting_bytes[2] = {};        // bodies that wait for the connection, by lane
     std::optional<Header> announced[2];
     int64_t used_ms = 0;
   };

@@ -5,10 +5,14 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <deque>
+#include <memory>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/status.h"
+#include "raft/core/types.h"
 
 namespace kiwi::raft {
 
@@ -23,7 +27,7 @@ enum class FrameType : uint8_t {
   kProof,
   kIdentity,
   kWelcome,
-  kRefuse,  // replaces any handshake frame; the connection then closes
+  kRefuse,   // replaces any handshake frame; the connection then closes
   kPing,     // any payload
   kPong,     // the ping's payload
   kMessage,  // a Raft message without its entries; with kFrameMore they follow in kEntries
@@ -79,5 +83,94 @@ enum class StreamKind : uint8_t { kMessages = 1, kService = 2, kCalls = 3 };
 
 // Maximum payload until the handshake is finished.
 inline constexpr size_t kHandshakeBytesMax = 512;
+
+struct BodyOptions {
+  size_t frame_bytes = 256 << 10;
+  size_t compress_min_bytes = 64 << 10;  // 0: never
+};
+
+// A range of bytes, and the owner that keeps them alive.
+struct SharedBytes {
+  std::shared_ptr<const void> owner;
+  std::string_view bytes;
+};
+
+// The entries of an append message. They are encoded, split into frames, checksummed and compressed
+// once for all peers. Large payloads are sent without copying. Transport's thread only.
+class EntriesBody {
+ public:
+  // `entries` must not be empty.
+  EntriesBody(const std::vector<Entry>& entries, const BodyOptions& options);
+
+  struct FramePieces {
+    std::vector<SharedBytes> pieces;  // header first
+    size_t raw_bytes = 0;             // of entries, uncompressed
+  };
+  // Returns frame i, or null after the last one. A frame is created on its first use and kept as
+  // long as the body. Uncompressed frames need memory only for their header.
+  const FramePieces* FrameAt(size_t i);
+  size_t raw_bytes() const { return raw_bytes_; }
+  bool Holds(const std::vector<Entry>& entries) const;
+
+ private:
+  void Own(std::string bytes);
+  FramePieces Cut();
+  FramePieces MakeFrame();
+
+  const BodyOptions options_;
+  // These identify the entries. Keeping the payloads prevents reuse of their addresses.
+  const Entry first_;
+  const Entry last_;
+  const size_t count_;
+  size_t raw_bytes_ = 0;
+  std::deque<SharedBytes> rest_;     // not cut into frames yet
+  std::vector<FramePieces> frames_;  // finished frames
+  int incompressible_ = 0;           // frames to send uncompressed before trying again
+};
+
+// The most recent bodies. Small ones are kept for a while, so that all peers can use them. Large
+// ones are kept only while they are being sent.
+class BodyCache {
+ public:
+  explicit BodyCache(const BodyOptions& options) : options_(options) {}
+  std::shared_ptr<EntriesBody> Get(const std::vector<Entry>& entries);
+
+ private:
+  struct Slot {
+    std::weak_ptr<EntriesBody> body;
+    std::shared_ptr<EntriesBody> kept;
+  };
+  const BodyOptions options_;
+  std::vector<Slot> slots_;
+  size_t next_ = 0;
+};
+
+// Appends a piece to *out, whose final size is at most `whole`. The buffer grows with the received
+// data, in steps that avoid large copies on the loop.
+void AppendPiece(std::string_view piece, size_t whole, std::string* out);
+
+// Assembles entries from the payloads of frames.
+class EntriesReader {
+ public:
+  explicit EntriesReader(size_t bytes_max) : bytes_max_(bytes_max) {}
+  // kCorruption: malformed, or longer than bytes_max.
+  Status Feed(std::string_view bytes);
+  // Call after the last frame. The reader is empty afterwards.
+  Result<std::vector<Entry>> Finish();
+
+ private:
+  Status TakeHead(std::string_view* bytes);
+  void TakePayload(std::string_view* bytes);
+  void EndEntry();
+
+  const size_t bytes_max_;
+  std::vector<Entry> entries_;
+  size_t bytes_ = 0;  // estimated memory of the entries
+  std::string head_;  // header of an entry that continues in the next frame
+  bool in_payload_ = false;
+  Entry entry_;
+  size_t missing_ = 0;  // missing bytes of its payload
+  std::string payload_;
+};
 
 }  // namespace kiwi::raft

@@ -5,6 +5,7 @@
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -13,14 +14,14 @@
 #include "base/status.h"
 #include "base/strangers.h"
 #include "net/connection.h"
+#include "net/connector.h"
+#include "net/handshaker.h"
 #include "raft/core/message.h"
-#include "raft/transport/delay_line.h"
 #include "raft/transport/frame.h"
 #include "raft/transport/handshake.h"
-#include "raft/transport/message_body.h"
 #include "raft/transport/send_queue.h"
-#include "raft/transport/send_window.h"
 #include "raft/transport/transport.h"
+#include "tls/store.h"
 
 namespace kiwi::raft {
 
@@ -179,5 +180,39 @@ class Link final : public net::Connection::Handler {
 };
 
 int64_t MonotonicMs();
+
+// Decides which connections need TLS, and which certificates belong to nodes. The cluster's secret
+// is checked afterwards (handshake.h), with or without TLS. All callbacks run on the transport's
+// loop, and only Stop may be called from another thread.
+class LinkSecurity {
+ public:
+  // The arguments must outlive the object.
+  LinkSecurity(const TransportOptions& options, net::Loop* loop, net::Resolver* resolver);
+
+  // Works like net::ConnectTcp. With TLS, the peer has proven that it is `host`.
+  void Connect(const std::string& host, int port, int64_t timeout_ms,
+               std::function<void(net::ConnectResult)> done);
+  // Takes ownership of an accepted descriptor. With TLS, succeeds only if the peer's certificate
+  // may belong to a node.
+  void Accept(int fd, std::function<void(Result<net::Socket>)> done);
+  // Returns false while Accept should not be called.
+  bool has_room() const { return handshaker_.has_room(); }
+  // Returns false for a connection that the rules no longer allow.
+  bool Permits(bool dialed, bool encrypted) const;
+  // Fails all handshakes. Call it before the loop stops.
+  void Stop() { handshaker_.Stop(); }
+
+ private:
+  // Runs the handshake on another thread, and calls `done` on the loop.
+  void Handshake(net::Handshaker::Request request, net::Handshaker::Done done);
+  bool IsNode(const tls::Session& session) const;
+
+  const TransportOptions& options_;
+  const tls::Store no_tls_{};
+  const tls::Store& store_;
+  net::Loop* const loop_;
+  net::Resolver* const resolver_;
+  net::Handshaker handshaker_;
+};
 
 }  // namespace kiwi::raft

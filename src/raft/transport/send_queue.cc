@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "raft/core/codec.h"
+#include "raft/core/message.h"
 
 namespace kiwi::raft {
 namespace {

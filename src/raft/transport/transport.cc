@@ -1,12 +1,227 @@
 #include "raft/transport/transport.h"
 
-#include <algorithm>
-#include <iterator>
-#include <utility>
+#include <unistd.h>
 
-#include "raft/transport/transport_impl.h"
+#include <algorithm>
+#include <array>
+#include <atomic>
+#include <cstdint>
+#include <iterator>
+#include <map>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <unordered_map>
+#include <utility>
+#include <vector>
+
+#include "base/log.h"
+#include "base/mutex.h"
+#include "base/random.h"
+#include "net/connector.h"
+#include "net/listener.h"
+#include "net/loop.h"
+#include "raft/transport/call_hub.h"
+#include "raft/transport/link.h"
+#include "raft/transport/send_queue.h"
 
 namespace kiwi::raft {
+
+// State of the attempts to open one of a peer's two streams. Used only by the loop.
+struct Dial {
+  Link* link = nullptr;  // set once the connection exists
+  bool connecting = false;
+  bool elsewhere = false;  // using PeerAddress::other_host
+  int64_t next_ms = 0;     // earliest time of the next attempt
+  int64_t backoff_ms = 0;
+  int failures = 0;  // consecutive
+  bool was_connected = false;
+  int64_t connected_since_ms = 0;
+  std::string last_error;  // last logged error, to log it only once
+};
+
+enum class QueueUse : uint8_t { kMessages = 0, kRequests = 1, kReplies = 2 };
+
+// A known node: its address, its send queues, and the attempts to connect to it.
+class Peer {
+ public:
+  Peer(PeerAddress a, std::shared_ptr<PeerCounters> c)
+      : address(std::move(a)), counters(std::move(c)), incarnation(address.incarnation) {}
+
+  const PeerAddress address;                     // its incarnation may be outdated
+  const std::shared_ptr<PeerCounters> counters;  // kept when the address changes
+
+  // --- any thread ---
+  bool At(PeerAddress a) const {
+    a.incarnation = address.incarnation;
+    return a == address;
+  }
+  // True if `log` is the incarnation that the cluster expects.
+  bool Accepts(uint64_t log) const {
+    const uint64_t known = incarnation.load(std::memory_order_acquire);
+    return known == 0 || known == log;
+  }
+
+  std::shared_ptr<SendQueue> queue(QueueUse use) const {
+    MutexLock lock(mu_);
+    return queues_[static_cast<size_t>(use)];
+  }
+  void SetQueue(QueueUse use, std::shared_ptr<SendQueue> queue) {
+    MutexLock lock(mu_);
+    queues_[static_cast<size_t>(use)] = std::move(queue);
+  }
+  // Removes the queue unless it was replaced.
+  void DropQueue(QueueUse use, const std::shared_ptr<SendQueue>& queue) {
+    MutexLock lock(mu_);
+    if (queues_[static_cast<size_t>(use)] == queue) queues_[static_cast<size_t>(use)].reset();
+  }
+  std::atomic<uint64_t> incarnation;     // from the last SetPeers; 0: any
+  std::atomic<bool> unreachable{false};  // OnUnreachable is due
+  std::atomic<BreakerState> breaker{BreakerState::kClosed};
+
+  // --- the loop's thread ---
+  Dial& dial(StreamKind stream) { return dials[stream == StreamKind::kMessages ? 0 : 1]; }
+  Dial dials[2];
+  bool gone = false;  // removed from the table
+
+ private:
+  mutable Mutex mu_;
+  std::shared_ptr<SendQueue> queues_[3] KIWI_GUARDED_BY(mu_);
+};
+
+// Holds the table of peers, which all threads use, and the links, which only the loop uses.
+class Transport::Impl final : public LinkOwner {
+ public:
+  struct Group {
+    uint64_t cluster_id = 0;
+    uint64_t generation = 0;
+    bool operator==(const Group&) const = default;
+  };
+
+  Impl(const TransportOptions& options, TransportHandler* handler);
+  ~Impl() override;
+
+  // As in Transport.
+  Status Start();
+  void Stop();
+  int port() const;
+  void SetGroup(Group group);
+  void SetPeers(const std::vector<PeerAddress>& peers, NodeId last_id, LogIndex membership);
+  void Send(Message message);
+  Status SendService(NodeId to, ServiceKind kind, std::string payload);
+  size_t service_unsent(NodeId to, ServiceKind kind) const;
+  Calls& calls() { return calls_; }
+  std::vector<PeerLinkStats> stats() const;
+  std::array<uint64_t, kLinkErrors> refused() const;
+
+  // --- LinkOwner ---
+  PeerIdentity Introduce(const Link& link) override;
+  Status OnIntroduced(Link& link, const PeerIdentity& peer) override;
+  void OnEstablished(Link& link) override;
+  void OnLinkMessage(Link& link, Message&& message) override;
+  void OnLinkService(Link& link, ServiceKind kind, std::string&& payload) override;
+  void OnLinkDown(Link& link, LinkError error, const Status& reason) override;
+  void OnLinkGone(Link& link) override;
+
+ private:
+  // An incoming message that a fault delays.
+  struct Incoming {
+    bool is_message = false;
+    Message message;
+    ServiceKind kind = 0;
+    std::string payload;
+  };
+  struct Record {
+    std::unique_ptr<Link> link;
+    // Null for an accepted link that is not identified yet.
+    std::shared_ptr<Peer> peer;
+    DelayLine<Incoming> held;
+  };
+  using AcceptedKey = std::pair<NodeId, StreamKind>;
+
+  // --- any thread ---
+  Group group() const;
+  std::shared_ptr<Peer> FindPeer(NodeId id) const;
+  std::shared_ptr<SendQueue> ServiceQueue(NodeId to, ServiceKind kind) const;
+  void Unreachable(NodeId id, Peer* peer);
+
+  // --- the loop's thread: iterations, ticks and faults ---
+  bool EndIteration();
+  void AfterOutput();
+  void Tick();
+  void ReconcilePeers();
+  void CloseAllLinks(const Status& reason);
+  void ReportUnreachablePeers();
+  void EnforcePartitions();
+  bool Cut(const Link& link) const;
+  void ReleaseHeld();
+  void DeliverHeld(Record& record, Incoming&& incoming);
+  void DelayOrDeliver(Link& link, Incoming&& incoming, const fault::LinkVerdict& verdict);
+  std::shared_ptr<SendQueue> MakeQueue(StreamKind stream);
+
+  // --- the loop's thread: admission of peers ---
+  Status CheckNotCopy(const PeerIdentity& peer) const;
+  Status CheckMember(Link& link, const PeerIdentity& peer);
+
+  // --- the loop's thread: dialling and accepting ---
+  void OnAccept(int fd);
+  void AddAccepted(const net::Socket& socket);
+  bool EvictOne();
+  void MaybeDial(const std::shared_ptr<Peer>& peer, StreamKind stream, int64_t now_ms);
+  void OnConnected(const std::shared_ptr<Peer>& peer, StreamKind stream,
+                   const net::ConnectResult& result);
+  void DialFailed(Peer& peer, StreamKind stream, LinkError error, const Status& reason);
+  void DialBroke(Peer& peer, StreamKind stream, LinkError error, const Status& reason);
+  void BackOff(Dial& dial);
+  void UpdateBreaker(Peer& peer);
+  void EstablishDialed(Record& record);
+  void EstablishAccepted(Record& record);
+  void DownDialed(Record& record, LinkError error, const Status& reason);
+  void DownAccepted(Record& record, LinkError error, const Status& reason);
+  void Refused(LinkError error, const std::string& line);
+  Record& RecordOf(const Link& link) { return links_.find(&link)->second; }
+
+  const TransportOptions options_;
+  TransportHandler* const handler_;
+  fault::LinkFaults no_faults_;
+  fault::LinkFaults& faults_;
+  std::atomic<LogIndex> membership_{0};     // from SetPeers
+  std::atomic<NodeId> last_id_{kNoNode};    // from SetPeers
+  std::atomic<bool> restart_{false};        // the group changed
+  std::atomic<bool> peers_changed_{false};  // the table of peers changed
+  std::atomic<bool> stopping_{false};
+  bool started_ = false;
+  bool stopped_ = false;
+
+  mutable Mutex mu_;
+  Group group_ KIWI_GUARDED_BY(mu_);
+  std::map<NodeId, std::shared_ptr<Peer>> peers_ KIWI_GUARDED_BY(mu_);
+  // Unknown nodes to which messages were sent, for OnUnreachable.
+  std::vector<NodeId> unknown_ KIWI_GUARDED_BY(mu_);
+
+  // --- the loop's thread ---
+  BodyCache bodies_;
+  Random random_;
+  LoginThrottle logins_;
+  std::unordered_map<const Link*, Record> links_;
+  std::map<AcceptedKey, Link*> accepted_;  // established links only
+  size_t accepted_count_ = 0;              // all accepted links, established or not
+  std::vector<std::shared_ptr<Peer>> loop_peers_;
+  uint64_t faults_seen_ = 0;
+  size_t held_count_ = 0;  // delayed messages in all records
+  std::array<std::atomic<uint64_t>, kLinkErrors> refused_{};
+  int64_t refusals_since_ms_ = 0;
+  uint64_t refusals_shown_ = 0;
+  uint64_t refusals_hidden_ = 0;
+
+  // These come last, because their callbacks use the members above.
+  net::Loop loop_;
+  net::Resolver resolver_;  // Posts to the loop, so it must be destroyed first.
+  LinkSecurity security_;
+  CallHub calls_{options_, &faults_, &loop_, &security_};
+  std::unique_ptr<net::Listener> listener_;
+};
+
 namespace {
 
 constexpr std::string_view kErrorNames[kLinkErrors] = {"refused",     "timeout",   "reset",
@@ -31,7 +246,7 @@ constexpr std::string_view kMessageNames[] = {"?",
 constexpr size_t kUnknownMax = 64;
 constexpr int64_t kTickMs = 10;
 
-TransportOptions Sane(TransportOptions o) {
+TransportOptions Sanitized(TransportOptions o) {
   o.frame_bytes = std::clamp<size_t>(o.frame_bytes, 4 << 10, kFrameBytesMax);
   o.backoff_min_ms = std::max<int64_t>(1, o.backoff_min_ms);
   o.backoff_max_ms = std::max(o.backoff_min_ms, o.backoff_max_ms);
@@ -65,7 +280,7 @@ int64_t PeerLinkStats::SilentMs() const {
 // --- The table of peers, and sending (any thread) ---
 
 Transport::Impl::Impl(const TransportOptions& options, TransportHandler* handler)
-    : options_(Sane(options)),
+    : options_(Sanitized(options)),
       handler_(handler),
       faults_(options.faults != nullptr ? *options.faults : no_faults_),
       bodies_({options_.frame_bytes, options_.compress_min_bytes}),
@@ -281,5 +496,608 @@ size_t Transport::service_unsent(NodeId to, ServiceKind kind) const {
 Calls& Transport::calls() { return impl_->calls(); }
 std::vector<PeerLinkStats> Transport::stats() const { return impl_->stats(); }
 std::array<uint64_t, kLinkErrors> Transport::refused() const { return impl_->refused(); }
+
+// --- The loop's iterations and ticks ---
+
+namespace {
+
+// Maximum number of delayed items per link. Beyond it, messages are dropped and a service stream
+// breaks.
+constexpr size_t kHeldMax = 65536;
+
+}  // namespace
+
+bool Transport::Impl::EndIteration() {
+  if (restart_.exchange(false, std::memory_order_acq_rel)) {
+    CloseAllLinks(Status(StatusCode::kAborted, "this node's group changed"));
+  }
+  if (peers_changed_.exchange(false, std::memory_order_acq_rel)) ReconcilePeers();
+  if (held_count_ > 0) ReleaseHeld();
+  for (auto& [key, record] : links_) {
+    record.link->ReleaseProbes();
+    record.link->Pump();
+  }
+  calls_.Pump();
+  ReportUnreachablePeers();
+  // A socket that accepts all output at once triggers no OnDrained, so check for more.
+  loop_.AfterOutput([this] { AfterOutput(); });
+  return false;
+}
+
+void Transport::Impl::AfterOutput() {
+  for (auto& [key, record] : links_) {
+    if (record.link->WantsPump()) return loop_.Wake();
+  }
+  if (calls_.WantsPump()) loop_.Wake();
+}
+
+void Transport::Impl::Tick() {
+  const int64_t now_ms = MonotonicMs();
+  if (faults_seen_ != faults_.version()) {
+    faults_seen_ = faults_.version();
+    EnforcePartitions();
+  }
+  for (auto& [key, record] : links_) {
+    record.link->Tick(now_ms);
+    if (!security_.Permits(record.link->dialed(), record.link->encrypted())) {
+      record.link->Close(LinkError::kReset,
+                         Status(StatusCode::kAborted, "TLS between nodes was turned on or off"));
+    }
+  }
+  for (const auto& peer : loop_peers_) {
+    MaybeDial(peer, StreamKind::kMessages, now_ms);
+    MaybeDial(peer, StreamKind::kService, now_ms);
+  }
+  calls_.Tick(now_ms);
+}
+
+void Transport::Impl::ReconcilePeers() {
+  std::vector<std::shared_ptr<Peer>> wanted;
+  {
+    MutexLock lock(mu_);
+    for (const auto& [id, peer] : peers_) wanted.push_back(peer);
+  }
+  for (const auto& peer : loop_peers_) {
+    if (std::find(wanted.begin(), wanted.end(), peer) == wanted.end()) peer->gone = true;
+  }
+  loop_peers_ = std::move(wanted);
+  for (auto& [key, record] : links_) {
+    if (record.peer == nullptr) continue;
+    if (record.peer->gone) {
+      record.link->Close(LinkError::kReset,
+                         Status(StatusCode::kAborted,
+                                "the peer's address changed, or it was removed from the cluster"));
+    } else if (record.link->established() &&
+               !record.peer->Accepts(record.link->identity().incarnation)) {
+      record.link->Close(
+          LinkError::kReset,
+          Status(StatusCode::kAborted, "the cluster has recorded a new log for the peer"));
+    }
+  }
+  const int64_t now_ms = MonotonicMs();
+  for (const auto& peer : loop_peers_) {
+    MaybeDial(peer, StreamKind::kMessages, now_ms);
+    MaybeDial(peer, StreamKind::kService, now_ms);
+  }
+}
+
+void Transport::Impl::CloseAllLinks(const Status& reason) {
+  for (auto& [key, record] : links_) record.link->Close(LinkError::kReset, reason);
+  for (const auto& peer : loop_peers_) {
+    for (Dial& dial : peer->dials) dial.next_ms = dial.backoff_ms = 0;
+  }
+}
+
+void Transport::Impl::ReportUnreachablePeers() {
+  for (const auto& peer : loop_peers_) {
+    if (peer->unreachable.load(std::memory_order_relaxed) &&
+        peer->unreachable.exchange(false, std::memory_order_acq_rel)) {
+      handler_->OnUnreachable(peer->address.id);
+    }
+  }
+  std::vector<NodeId> unknown;
+  {
+    MutexLock lock(mu_);
+    if (unknown_.empty()) return;
+    unknown.swap(unknown_);
+  }
+  for (const NodeId id : unknown) handler_->OnUnreachable(id);
+}
+
+// --- Injected faults ---
+
+bool Transport::Impl::Cut(const Link& link) const {
+  return link.stream() == StreamKind::kService && link.peer() != kNoNode &&
+         faults_.Separated(options_.self, link.peer());
+}
+
+// A service stream needs both directions, so even a one-way partition closes it.
+void Transport::Impl::EnforcePartitions() {
+  for (auto& [key, record] : links_) {
+    if (record.link->established() && Cut(*record.link)) {
+      record.link->Close(LinkError::kReset,
+                         Status(StatusCode::kNetwork, "cut by an injected fault"));
+    }
+  }
+  // Redial at once, in case a partition has ended.
+  for (const auto& peer : loop_peers_) {
+    for (Dial& dial : peer->dials) dial.next_ms = 0;
+  }
+}
+
+void Transport::Impl::DelayOrDeliver(Link& link, Incoming&& incoming,
+                                     const fault::LinkVerdict& verdict) {
+  Record& record = RecordOf(link);
+  if (!record.held.Wants(verdict)) return DeliverHeld(record, std::move(incoming));
+  if (record.held.size() >= kHeldMax) {
+    if (!incoming.is_message) {
+      link.Close(LinkError::kReset,
+                 Status(StatusCode::kBusy, "an injected fault delays too many messages"));
+    }
+    return;
+  }
+  record.held.Push(std::move(incoming), verdict);
+  ++held_count_;
+}
+
+void Transport::Impl::ReleaseHeld() {
+  for (auto& [key, record] : links_) {
+    Incoming incoming;
+    while (record.held.PopDue(loop_, &incoming)) {
+      --held_count_;
+      DeliverHeld(record, std::move(incoming));
+    }
+  }
+}
+
+void Transport::Impl::DeliverHeld(Record& record, Incoming&& incoming) {
+  if (incoming.is_message) {
+    handler_->OnMessage(std::move(incoming.message));
+  } else {
+    handler_->OnService(record.link->peer(), incoming.kind, std::move(incoming.payload));
+  }
+}
+
+void Transport::Impl::OnLinkMessage(Link& link, Message&& message) {
+  // The link of a disk that was just replaced is closed only in the next iteration.
+  const std::shared_ptr<Peer>& peer = RecordOf(link).peer;
+  if (peer != nullptr && !peer->Accepts(link.identity().incarnation)) return;
+  if (!faults_.active() && held_count_ == 0) {
+    handler_->OnMessage(std::move(message));
+    return;
+  }
+  const fault::LinkVerdict verdict =
+      faults_.Evaluate(message.from, options_.self, MessageTypeName(message.type));
+  if (verdict.drop) return;
+  Incoming incoming;
+  incoming.is_message = true;
+  incoming.message = std::move(message);
+  if (verdict.duplicate) DelayOrDeliver(link, Incoming(incoming), verdict);
+  DelayOrDeliver(link, std::move(incoming), verdict);
+}
+
+void Transport::Impl::OnLinkService(Link& link, ServiceKind kind, std::string&& payload) {
+  if (!faults_.active() && held_count_ == 0) {
+    return handler_->OnService(link.peer(), kind, std::move(payload));
+  }
+  if (Cut(link)) {
+    link.Close(LinkError::kReset, Status(StatusCode::kNetwork, "cut by an injected fault"));
+    return;
+  }
+  fault::LinkVerdict verdict;
+  verdict.delay_ms = faults_.ServiceDelayMs(link.peer(), options_.self);
+  Incoming incoming;
+  incoming.kind = kind;
+  incoming.payload = std::move(payload);
+  DelayOrDeliver(link, std::move(incoming), verdict);
+}
+
+std::shared_ptr<SendQueue> Transport::Impl::MakeQueue(StreamKind stream) {
+  SendQueueOptions o;
+  o.body = {options_.frame_bytes, options_.compress_min_bytes};
+  if (stream == StreamKind::kMessages) {
+    o.count_max[0] = options_.control_queue_count;
+    o.bytes_max[1] = options_.data_queue_bytes;
+  } else {
+    o.window_for_high = true;
+    o.bytes_max[0] = options_.command_queue_bytes;
+    o.bytes_max[1] = options_.bulk_queue_bytes;
+  }
+  return std::make_shared<SendQueue>(o, &bodies_);
+}
+
+namespace {
+
+// Maximum number of logged refusals in each period of kRefusalLogMs.
+constexpr int64_t kRefusalLogMs = 10'000;
+constexpr uint64_t kRefusalLines = 10;
+
+const char* StreamName(StreamKind stream) {
+  return stream == StreamKind::kMessages ? "messages" : "service";
+}
+
+LinkError ErrorOf(net::ConnectFailure failure) {
+  switch (failure) {
+    case net::ConnectFailure::kRefused:
+      return LinkError::kRefused;
+    case net::ConnectFailure::kTimeout:
+      return LinkError::kTimeout;
+    case net::ConnectFailure::kTls:
+      return LinkError::kHandshake;
+    default:
+      return LinkError::kUnreachable;
+  }
+}
+
+void Count(const std::shared_ptr<Peer>& peer, LinkError error) {
+  if (peer == nullptr) return;
+  peer->counters->errors[static_cast<size_t>(error)].fetch_add(1, std::memory_order_relaxed);
+}
+
+}  // namespace
+
+// --- Dialling ---
+
+void Transport::Impl::MaybeDial(const std::shared_ptr<Peer>& peer, StreamKind stream,
+                                int64_t now_ms) {
+  Dial& dial = peer->dial(stream);
+  if (dial.link != nullptr || dial.connecting || now_ms < dial.next_ms) return;
+  if (group().cluster_id == 0 || stopping_.load(std::memory_order_acquire)) return;
+  if (faults_.Separated(options_.self, peer->address.id)) {
+    Count(peer, LinkError::kTimeout);
+    return DialFailed(*peer, stream, LinkError::kTimeout,
+                      Status(StatusCode::kNetwork, "cut by an injected fault"));
+  }
+  dial.connecting = true;
+  UpdateBreaker(*peer);
+  const PeerAddress& address = peer->address;
+  dial.elsewhere = address.other_port != 0 && dial.failures % 2 != 0;
+  security_.Connect(dial.elsewhere ? address.other_host : address.host,
+                    dial.elsewhere ? address.other_port : address.port, options_.connect_timeout_ms,
+                    [this, peer, stream](const net::ConnectResult& result) {
+                      OnConnected(peer, stream, result);
+                    });
+}
+
+void Transport::Impl::OnConnected(const std::shared_ptr<Peer>& peer, StreamKind stream,
+                                  const net::ConnectResult& result) {
+  Dial& dial = peer->dial(stream);
+  dial.connecting = false;
+  const bool wanted = !peer->gone && !stopping_.load(std::memory_order_acquire);
+  if (result.failure != net::ConnectFailure::kNone) {
+    if (!wanted || result.failure == net::ConnectFailure::kAborted) return;
+    Count(peer, ErrorOf(result.failure));
+    return DialFailed(*peer, stream, ErrorOf(result.failure), result.status);
+  }
+  if (!wanted) {
+    ::close(result.fd);
+    return;
+  }
+  net::Connection* connection = net::AdoptDescriptor(loop_, result.fd, result.tls);
+  if (connection == nullptr) {
+    Count(peer, LinkError::kUnreachable);
+    return DialFailed(*peer, stream, LinkError::kUnreachable,
+                      Status(StatusCode::kNetwork, "cannot watch the socket for events"));
+  }
+  Record record;
+  record.link = std::make_unique<Link>(this, options_, connection, stream, peer->address.id);
+  record.link->SetCounters(peer->counters);
+  record.peer = peer;
+  dial.link = record.link.get();
+  links_.emplace(dial.link, std::move(record));
+}
+
+void Transport::Impl::BackOff(Dial& dial) {
+  dial.backoff_ms =
+      std::clamp(2 * dial.backoff_ms, options_.backoff_min_ms, options_.backoff_max_ms);
+  const int64_t wait =
+      dial.failures >= options_.breaker_failures ? options_.backoff_max_ms : dial.backoff_ms;
+  // Add 25 % jitter, so that nodes that lost their connections together do not retry in lockstep.
+  const auto jitter = static_cast<int64_t>(random_.Below(static_cast<uint64_t>(wait / 2 + 1)));
+  dial.next_ms = MonotonicMs() + wait - wait / 4 + jitter;
+}
+
+void Transport::Impl::DialFailed(Peer& peer, StreamKind stream, LinkError error,
+                                 const Status& reason) {
+  Dial& dial = peer.dial(stream);
+  ++dial.failures;
+  BackOff(dial);
+  UpdateBreaker(peer);
+  const std::string text(reason.message());
+  if (dial.elsewhere || std::exchange(dial.last_error, text) == text) return;
+  KIWI_LOG(kWarn,
+           "cannot connect to another node, trying again peer={} address={}:{} stream={} error={} "
+           "reason=\"{}\"",
+           peer.address.id, peer.address.host, peer.address.port, StreamName(stream),
+           LinkErrorName(error), text);
+}
+
+void Transport::Impl::DialBroke(Peer& peer, StreamKind stream, LinkError error,
+                                const Status& reason) {
+  Dial& dial = peer.dial(stream);
+  const int64_t now_ms = MonotonicMs();
+  // Reset the backoff only if the connection lasted, so that a flapping peer is dialled slowly.
+  if (now_ms - dial.connected_since_ms > options_.backoff_max_ms) dial.backoff_ms = 0;
+  BackOff(dial);
+  KIWI_LOG(kWarn, "lost the connection to another node peer={} stream={} error={} reason=\"{}\"",
+           peer.address.id, StreamName(stream), LinkErrorName(error), reason.message());
+}
+
+void Transport::Impl::UpdateBreaker(Peer& peer) {
+  BreakerState state = BreakerState::kClosed;
+  for (const Dial& dial : peer.dials) {
+    if (dial.failures < options_.breaker_failures) continue;
+    const bool probing = dial.connecting || dial.link != nullptr;
+    if (!probing) {
+      state = BreakerState::kOpen;
+    } else if (state == BreakerState::kClosed) {
+      state = BreakerState::kHalfOpen;
+    }
+  }
+  peer.breaker.store(state, std::memory_order_relaxed);
+}
+
+// --- Accepting ---
+
+// Closes an unidentified link to make room, so that strangers cannot lock members out.
+bool Transport::Impl::EvictOne() {
+  std::vector<Link*> links;
+  for (auto& [key, record] : links_) {
+    Link& link = *record.link;
+    if (link.dialed() || link.evicted() || link.established()) continue;
+    links.push_back(&link);
+  }
+  if (links.empty()) return false;
+  std::ranges::sort(links, {}, &Link::born_ms);
+  std::vector<Evictable> evictable(links.size());
+  std::ranges::transform(links, evictable.begin(), &Link::AsEvictable);
+  links[ChooseEvicted(evictable)]->Evict(
+      Status(StatusCode::kBusy, "closed in favour of a newer connection: too many are open"));
+  return true;
+}
+
+void Transport::Impl::OnAccept(int fd) {
+  security_.Accept(
+      fd, [this, from = net::PeerEndpoint(fd).text](const Result<net::Socket>& socket) {
+        if (socket.ok()) return AddAccepted(*socket);
+        Refused(LinkError::kHandshake,
+                fmt::format("raft connection refused from={} error={} reason=\"{}\"", from,
+                            LinkErrorName(LinkError::kHandshake), socket.status().message()));
+      });
+}
+
+void Transport::Impl::AddAccepted(const net::Socket& socket) {
+  if ((accepted_count_ >= options_.incoming_max && !EvictOne()) ||
+      stopping_.load(std::memory_order_acquire)) {
+    ::close(socket.fd);
+    Refused(LinkError::kUnreachable, "raft connection refused: " + std::to_string(accepted_count_) +
+                                         " are open, which is the limit");
+    return;
+  }
+  net::Connection* connection = net::AdoptDescriptor(loop_, socket.fd, socket.tls);
+  if (connection == nullptr) return;
+  Record record;
+  record.link = std::make_unique<Link>(this, options_, connection, &logins_);
+  const Link* key = record.link.get();
+  links_.emplace(key, std::move(record));
+  ++accepted_count_;
+}
+
+std::array<uint64_t, kLinkErrors> Transport::Impl::refused() const {
+  std::array<uint64_t, kLinkErrors> counts{};
+  for (size_t i = 0; i < kLinkErrors; ++i) counts[i] = refused_[i].load(std::memory_order_relaxed);
+  return counts;
+}
+
+void Transport::Impl::Refused(LinkError error, const std::string& line) {
+  refused_[static_cast<size_t>(error)].fetch_add(1, std::memory_order_relaxed);
+  const int64_t now_ms = MonotonicMs();
+  if (now_ms - refusals_since_ms_ >= kRefusalLogMs) {
+    if (refusals_hidden_ > 0) {
+      KIWI_LOG(kWarn, "refused more Raft connections count={}", refusals_hidden_);
+    }
+    refusals_since_ms_ = now_ms;
+    refusals_shown_ = refusals_hidden_ = 0;
+  }
+  if (++refusals_shown_ > kRefusalLines) {
+    ++refusals_hidden_;
+  } else {
+    KIWI_LOG(kWarn, "{}", line);
+  }
+}
+
+// --- Established links ---
+
+void Transport::Impl::OnEstablished(Link& link) {
+  Record& record = RecordOf(link);
+  if (link.stream() == StreamKind::kCalls) {
+    calls_.Adopt(std::move(record.link));
+    return OnLinkGone(link);
+  }
+  if (link.dialed()) {
+    EstablishDialed(record);
+  } else {
+    EstablishAccepted(record);
+  }
+}
+
+void Transport::Impl::EstablishDialed(Record& record) {
+  Link& link = *record.link;
+  Peer& peer = *record.peer;
+  Dial& dial = peer.dial(link.stream());
+  dial.failures = 0;
+  dial.connected_since_ms = MonotonicMs();
+  dial.last_error.clear();
+  UpdateBreaker(peer);
+  if (std::exchange(dial.was_connected, true)) {
+    peer.counters->reconnects.fetch_add(1, std::memory_order_relaxed);
+  }
+  const bool messages = link.stream() == StreamKind::kMessages;
+  if (messages) {
+    peer.counters->connected_since_ms.store(dial.connected_since_ms, std::memory_order_relaxed);
+  }
+  link.SetQueue(MakeQueue(link.stream()));
+  peer.SetQueue(messages ? QueueUse::kMessages : QueueUse::kRequests, link.queue());
+  KIWI_LOG(kInfo, "connected to another node peer={} address={}:{} stream={}", peer.address.id,
+           peer.address.host, peer.address.port, StreamName(link.stream()));
+  if (!messages) handler_->OnServiceUp(peer.address.id);
+}
+
+void Transport::Impl::EstablishAccepted(Record& record) {
+  Link& link = *record.link;
+  const AcceptedKey key{link.peer(), link.stream()};
+  if (const auto old = accepted_.find(key); old != accepted_.end()) {
+    old->second->Close(LinkError::kReset,
+                       Status(StatusCode::kNetwork, "replaced by a newer connection"));
+  }
+  accepted_[key] = &link;
+  record.peer = FindPeer(link.peer());
+  if (record.peer == nullptr) {  // It was removed during the handshake.
+    return link.Close(LinkError::kReset,
+                      Status(StatusCode::kAborted, "the peer was removed from the cluster"));
+  }
+  link.SetCounters(record.peer->counters);
+  // The peer is evidently up, so end the backoff of our own dials.
+  for (Dial& dial : record.peer->dials) dial.next_ms = 0;
+  if (link.stream() != StreamKind::kService) return;
+  link.SetQueue(MakeQueue(StreamKind::kService));
+  record.peer->SetQueue(QueueUse::kReplies, link.queue());
+}
+
+// --- Broken links ---
+
+void Transport::Impl::OnLinkDown(Link& link, LinkError error, const Status& reason) {
+  Record& record = RecordOf(link);
+  held_count_ -= record.held.size();
+  record.held.Clear();
+  Count(record.peer, error);
+  if (link.dialed()) {
+    DownDialed(record, error, reason);
+  } else {
+    DownAccepted(record, error, reason);
+  }
+}
+
+void Transport::Impl::DownDialed(Record& record, LinkError error, const Status& reason) {
+  Link& link = *record.link;
+  Peer& peer = *record.peer;
+  peer.dial(link.stream()).link = nullptr;
+  if (link.told() == Refusal::kNoMember) handler_->OnToldRemoved(peer.address.id);
+  if (!link.was_established()) return DialFailed(peer, link.stream(), error, reason);
+  DialBroke(peer, link.stream(), error, reason);
+  if (link.stream() == StreamKind::kMessages) {
+    peer.DropQueue(QueueUse::kMessages, link.queue());
+    handler_->OnUnreachable(peer.address.id);
+  } else {
+    peer.DropQueue(QueueUse::kRequests, link.queue());
+    handler_->OnServiceDown(peer.address.id, ServiceEnd::kOurs);
+  }
+}
+
+void Transport::Impl::DownAccepted(Record& record, LinkError error, const Status& reason) {
+  Link& link = *record.link;
+  if (link.stalled()) return;  // In a real partition, it would not have arrived.
+  if (!link.was_established()) {
+    Refused(error, "raft connection refused from=" + link.address() + " node=" +
+                       std::to_string(link.peer()) + " error=" + std::string(LinkErrorName(error)) +
+                       " reason=\"" + std::string(reason.message()) + "\"");
+    return;
+  }
+  const AcceptedKey key{link.peer(), link.stream()};
+  if (const auto it = accepted_.find(key); it != accepted_.end() && it->second == &link) {
+    accepted_.erase(it);
+  }
+  if (error == LinkError::kCorrupt) {
+    KIWI_LOG(kError,
+             "another node sent damaged data, connecting again peer={} address={} stream={} "
+             "reason=\"{}\"",
+             link.peer(), link.address(), StreamName(link.stream()), reason.message());
+  }
+  // Everything received on this link has been delivered.
+  if (link.stream() == StreamKind::kMessages) return handler_->OnUnreachable(link.peer());
+  if (record.peer != nullptr) {
+    record.peer->DropQueue(QueueUse::kReplies, link.queue());
+    handler_->OnServiceDown(link.peer(), ServiceEnd::kTheirs);
+  }
+}
+
+void Transport::Impl::OnLinkGone(Link& link) {
+  if (!link.dialed()) --accepted_count_;
+  links_.erase(&link);
+}
+
+// --- Admission of peers, who have proven that they know the secret ---
+
+namespace {
+
+Status Deny(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
+
+std::string Named(NodeId id) { return "node " + std::to_string(id); }
+
+}  // namespace
+
+PeerIdentity Transport::Impl::Introduce(const Link& link) {
+  if (link.stream() == StreamKind::kCalls) return {.id = CallHub::kStranger};
+  const Group own = group();
+  const std::shared_ptr<Peer> peer = FindPeer(link.peer());
+  return {.cluster_id = own.cluster_id,
+          .generation = own.generation,
+          .id = options_.self,
+          .incarnation = options_.incarnation,
+          .knows = peer != nullptr ? peer->incarnation.load(std::memory_order_acquire) : 0,
+          .membership = membership_.load(std::memory_order_acquire),
+          .host = options_.announced_host,
+          .port = options_.announced_port};
+}
+
+Status Transport::Impl::OnIntroduced(Link& link, const PeerIdentity& peer) {
+  if (link.stream() == StreamKind::kCalls) return {};
+  const Group own = group();
+  if (own.cluster_id == 0) return Deny("this node belongs to no cluster yet");
+  if (peer.cluster_id != own.cluster_id) return Deny("this node belongs to another cluster");
+  if (peer.generation != own.generation) {
+    return Deny(Named(options_.self) + " is of generation " + std::to_string(own.generation) +
+                ", but " + Named(peer.id) + " is of generation " + std::to_string(peer.generation));
+  }
+  if (peer.id == options_.self) return Deny(Named(peer.id) + " is this node itself");
+  if (link.wanted() == kNoNode) return Deny("a member must say which node it wants to reach");
+  return CheckMember(link, peer);
+}
+
+// Refuses a second node with the same disk id at another address. A member that has moved is
+// accepted once its old links are down.
+Status Transport::Impl::CheckNotCopy(const PeerIdentity& peer) const {
+  for (const auto& [link, record] : links_) {
+    const PeerIdentity& running = link->identity();
+    if (!link->established() || running.id != peer.id || running.incarnation != peer.incarnation)
+      continue;
+    if (running.host == peer.host && running.port == peer.port) continue;
+    return Deny(Named(peer.id) + " is still running at " + running.host + ":" +
+                std::to_string(running.port) + ", so the node at " + peer.host + ":" +
+                std::to_string(peer.port) + " has a copy of its data directory");
+  }
+  return {};
+}
+
+Status Transport::Impl::CheckMember(Link& link, const PeerIdentity& peer) {
+  KIWI_RETURN_IF_ERROR(CheckNotCopy(peer));
+  handler_->OnPeerIdentity(peer);
+  // The two nodes have data from different histories of the cluster, and neither can tell which is
+  // current. So neither trusts the other's view of the members.
+  if (peer.knows != 0 && peer.knows != options_.incarnation) {
+    return Deny(Named(peer.id) + " expects another log of node " + std::to_string(options_.self));
+  }
+  const std::shared_ptr<Peer> known = FindPeer(peer.id);
+  if (known == nullptr && peer.id <= last_id_.load(std::memory_order_acquire)) {
+    link.SetRefusal(Refusal::kNoMember);
+    return Deny(Named(peer.id) + " was removed from this cluster");
+  }
+  if (known == nullptr) return Deny(Named(peer.id) + " is not a member known to this node");
+  if (!known->Accepts(peer.incarnation)) {
+    link.SetRefusal(Refusal::kNoMember);
+    return Deny("the cluster expects another log of " + Named(peer.id));
+  }
+  return {};
+}
 
 }  // namespace kiwi::raft

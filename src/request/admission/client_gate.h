@@ -1,4 +1,4 @@
-// The gate refuses commands while the node is in one of the states of identity/condition.h. As in Redis, it lets
+// The gate refuses commands while the node is in one of the states of identity/view.h. As in Redis, it lets
 // commands that need no data pass (INFO, RAFT.STATUS …). These are the commands flagged `loading`, or `stale` on a barred
 // node. The authorizer may still refuse them.
 #pragma once
@@ -10,7 +10,7 @@
 
 #include "base/mutex.h"
 #include "commands/core/command.h"
-#include "identity/condition.h"
+#include "identity/view.h"
 
 namespace kiwi::request {
 

@@ -7,7 +7,6 @@
 
 #include "base/log.h"
 #include "datadir/identity.h"
-#include "datadir/staged_file.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::server {

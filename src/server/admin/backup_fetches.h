@@ -10,7 +10,7 @@
 #include "base/status.h"
 #include "commands/views/persistence_view.h"
 #include "keyspace/reaper.h"
-#include "raft/node/snapshot.h"
+#include "raft/node/state_machine.h"
 #include "request/apply/engine.h"
 
 namespace kiwi::server {

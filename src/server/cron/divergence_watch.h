@@ -12,7 +12,7 @@
 #include "base/mutex.h"
 #include "commands/views/divergence_view.h"
 #include "connection/client_registry.h"
-#include "membership/checksum_judge.h"
+#include "membership/checksums.h"
 #include "membership/local_node.h"
 #include "request/admission/admission.h"
 #include "server/unique_task.h"

@@ -17,7 +17,7 @@ constexpr int64_t kStallNs = 1'000'000'000;
 // Returns why the queued writes do not enter the log, or an empty text if the log is not the cause.
 std::string_view WhyWritesWait(raft::Node& node) {
   if (node.proposer().queue().empty()) return {};
-  const raft::Checkpointer& checkpoints = node.checkpoints();
+  const raft::CheckpointScheduler& checkpoints = node.checkpoints();
   if (checkpoints.log_full()) return "writes wait for a checkpoint, because the Raft log is full";
   if (node.is_leader() && checkpoints.AppendBudget() == 0) {
     return "writes wait for a checkpoint that cannot keep up with the Raft log";

@@ -11,10 +11,11 @@
 #include <string>
 #include <vector>
 
+#include "base/mutex.h"
 #include "base/status.h"
 #include "commands/views/balancer_view.h"
-#include "shard/core/directory.h"
-#include "shard/node/service.h"
+#include "shard/core/state.h"
+#include "shard/node/local_shard.h"
 #include "shard/plan/planner.h"
 
 namespace kiwi::shard {
@@ -84,6 +85,26 @@ class Balancer final : public commands::BalancerView {
   Tenure tenure_;  // Balancer's thread only.
   std::array<Counts, std::size(kActionNames)> counts_;
   ServiceThread thread_;
+};
+
+// Gives the status page the health scores of all nodes without making it wait for the first shard.
+// Thread-safe. Causes no traffic unless it is read.
+class HealthCache {
+ public:
+  explicit HealthCache(const LocalShard& local) : local_(local) {}
+
+  // Returns the last answer of the first shard's leader, or an empty list if there is no recent
+  // one. Also requests a new answer, at most once a second, for a later call to return.
+  std::vector<commands::NodeHealth> Read() KIWI_EXCLUDES(mu_);
+
+ private:
+  void Ask() KIWI_EXCLUDES(mu_);
+
+  const LocalShard local_;
+  Mutex mu_;
+  std::vector<commands::NodeHealth> nodes_ KIWI_GUARDED_BY(mu_);
+  int64_t valid_until_ns_ KIWI_GUARDED_BY(mu_) = 0;  // monotonic, like the next field
+  int64_t next_question_ns_ KIWI_GUARDED_BY(mu_) = 0;
 };
 
 }  // namespace kiwi::shard

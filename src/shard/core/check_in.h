@@ -18,7 +18,6 @@
 #include <tuple>
 #include <vector>
 
-#include "identity/condition.h"
 #include "identity/view.h"
 #include "shard/core/report.h"
 #include "shard/core/state.h"

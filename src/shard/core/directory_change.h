@@ -16,7 +16,6 @@
 #include <variant>
 
 #include "base/status.h"
-#include "shard/core/directory.h"
 #include "shard/core/slots.h"
 #include "shard/core/state.h"
 

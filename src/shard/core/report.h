@@ -12,13 +12,16 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
 #include <tuple>
+#include <utility>
 #include <vector>
 
-#include "shard/core/directory.h"
+#include "shard/core/directory_change.h"
 #include "shard/core/slots.h"
+#include "shard/core/state.h"
 
 namespace kiwi::shard {
 
@@ -42,10 +45,10 @@ struct FollowerVitals {
 
 // The facts by which a node's health is judged, and the data are balanced.
 struct Vitals {
-  std::string host;  // identifies the machine
-  std::string zone;  // may be empty
-  std::string fault;  // why the node accepts no writes, or empty
-  uint64_t sync_us = 0;  // mean of the log's recent syncs, or 0 without any
+  std::string host;           // identifies the machine
+  std::string zone;           // may be empty
+  std::string fault;          // why the node accepts no writes, or empty
+  uint64_t sync_us = 0;       // mean of the log's recent syncs, or 0 without any
   uint64_t load_percent = 0;  // the machine's load average per core
   Space memory;
   Space disk;
@@ -69,10 +72,10 @@ struct Report {
   bool serves = false;  // Reports of a node that has not checked in are ignored.
   uint64_t node = 0;
   uint64_t term = 0;
-  uint64_t leader = 0;  // 0 if the node knows no leader of this term
+  uint64_t leader = 0;            // 0 if the node knows no leader of this term
   uint64_t directory_digest = 0;  // includes the slots, which may be ahead of the version
-  uint64_t table_digest = 0;  // The reply omits a table with this digest.
-  std::vector<uint64_t> failed;  // members of the shard that look failed to the node
+  uint64_t table_digest = 0;      // The reply omits a table with this digest.
+  std::vector<uint64_t> failed;   // members of the shard that look failed to the node
   uint64_t keys = 0;
   uint64_t bytes = 0;
   bool migrating = false;
@@ -106,7 +109,7 @@ struct ShardSummary {
 struct ReportReply {
   uint64_t directory_digest = 0;
   std::optional<Directory> directory;  // only for a leader that may learn from it
-  std::vector<ShardSummary> table;  // empty if the reporting node has the same table
+  std::vector<ShardSummary> table;     // empty if the reporting node has the same table
 
   static auto Fields(auto& r) { return std::tie(r.directory_digest, r.directory, r.table); }
 };
@@ -115,6 +118,102 @@ struct ReportReply {
 struct ReceivedReport {
   Report report;
   int64_t age_ms = 0;
+};
+
+// A shard counts as failed once its leader has been silent for this long.
+inline constexpr int64_t kLeaderSilenceMs = 4000;
+
+// Remembers who leads each shard, and when that leader was last heard. Not thread-safe. Times are
+// monotonic.
+class SummaryTable {
+ public:
+  // Stores a summary, unless a later term is known. An earlier term counts again once the later
+  // one's leader is silent, because the terms of a restored shard go back.
+  void Note(const ShardSummary& summary, int64_t now_ms);
+  // Renews the last-heard time of all leaders that count as alive.
+  void Confirm(int64_t now_ms);
+
+  // Returns a summary without a leader for an unknown shard.
+  ShardSummary Of(ShardId id, int64_t now_ms) const;
+  // Returns a summary for each shard of the directory, in its order.
+  std::vector<ShardSummary> List(const Directory& directory, int64_t now_ms) const;
+
+ private:
+  struct Entry {
+    ShardSummary summary;
+    int64_t heard_ms = 0;
+
+    bool alive(int64_t now_ms) const { return summary.ok && now_ms - heard_ms <= kLeaderSilenceMs; }
+  };
+
+  std::map<ShardId, Entry> entries_;
+};
+
+// Returns a hash of the summaries that ignores their sizes, which change all the time.
+uint64_t TableDigest(std::vector<ShardSummary> table);
+
+inline constexpr int64_t kReportPeriodMs = 1000;
+
+// Decides which reports a node sends, and what it learns from those of others. Not thread-safe.
+// Times are monotonic.
+class ReportExchange {
+ public:
+  struct Outgoing {
+    ShardId to = kNoShard;  // whose leader gets the report
+    Report report;
+  };
+
+  // Sets this node's own facts. On a leader, a majority must have synced `directory`. Call first,
+  // after changes, and once in each period.
+  void SetOwn(Report own, const Directory& directory, int64_t now_ms);
+
+  // Returns the reports to send now. Call OnReply once for each of them.
+  std::vector<Outgoing> TakeDue(int64_t now_ms);
+  // Takes the reply to a report, or nullopt if the call has failed.
+  void OnReply(ShardId from, std::optional<ReportReply> reply, int64_t now_ms);
+  // Takes the report of another node. Returns nullopt unless this node leads.
+  std::optional<ReportReply> OnReport(Report report, int64_t now_ms);
+
+  // Returns, once in each term that this node leads, a report for all nodes of the other shards.
+  std::optional<Report> TakeAnnouncement();
+  void OnAnnouncement(const Report& report, int64_t now_ms);
+
+  // Returns the changes that this leader should log. A change that is lost comes up again.
+  std::vector<DirectoryChange> TakeChanges();
+  bool has_changes() const { return !directories_.empty(); }
+
+  const Directory& directory() const { return directory_; }
+  const SummaryTable& table() const { return table_; }
+  // Returns the last report of each listed node that has reported to this leader in its term.
+  std::vector<ReceivedReport> Reports(int64_t now_ms) const;
+
+ private:
+  // The state of the exchange with another shard's leader.
+  struct Link {
+    bool due = true;      // This node has news.
+    bool busy = false;    // A report awaits its reply.
+    bool answers = true;  // The last report got a reply.
+    int64_t sent_ms = 0;
+    uint64_t digest = 0;  // of the other leader's directory
+  };
+  struct Kept {
+    Report report;
+    int64_t received_ms = 0;
+  };
+
+  bool keeps_directory() const { return own_.shard == kFirstShard && own_.leads(); }
+  void SendIfDue(ShardId to, int64_t period_ms, int64_t now_ms, std::vector<Outgoing>* out);
+  void Learn(Report report, int64_t now_ms);
+
+  Report own_;
+  Directory directory_;
+  int64_t sizes_asked_ms_ = 0;
+  uint64_t announced_term_ = 0;
+  SummaryTable table_;
+  std::map<ShardId, Link> links_;
+  std::map<std::pair<ShardId, uint64_t>, Kept> reports_;
+  // The latest directory from each shard, until TakeChanges.
+  std::map<ShardId, Directory> directories_;
 };
 
 }  // namespace kiwi::shard

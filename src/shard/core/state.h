@@ -5,15 +5,96 @@
 // look: each shard's own state decides which commands it runs.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 #include <string>
 #include <tuple>
 #include <vector>
 
-#include "shard/core/directory.h"
+#include "identity/view.h"
 #include "shard/core/slots.h"
 
 namespace kiwi::shard {
+
+// Returns the next migration number, epoch, or version of the directory or the users. It exceeds
+// all numbers of earlier generations, even those that a recovery has lost.
+inline uint64_t NextNumber(uint64_t last, uint64_t generation) {
+  const uint64_t recoveries = std::max<uint64_t>(identity::GenerationNumber(generation), 1) - 1;
+  return std::max(last, recoveries * 1'000'000'000) + 1;
+}
+
+struct NodeInfo {
+  uint64_t id = 0;   // raft.node-id; unique only within a shard
+  std::string name;  // 40 hexadecimal digits, as in CLUSTER MYID
+  Address address;
+  std::string client_host;
+  int client_port = 0;      // 0: no plain port
+  int client_tls_port = 0;  // 0: no TLS port
+  bool voter = true;
+
+  // Returns the port to which a client is sent, or 0. A TLS client is never sent to a plain port.
+  int ClientPort(bool tls) const { return tls || client_port == 0 ? client_tls_port : client_port; }
+  static auto Fields(auto& n) {
+    return std::tie(n.id, n.name, n.address, n.client_host, n.client_port, n.client_tls_port,
+                    n.voter);
+  }
+  bool operator==(const NodeInfo&) const = default;
+};
+
+struct ShardInfo {
+  ShardId id = kNoShard;
+  std::string name;  // 40 hexadecimal digits, as in CLUSTER MYSHARDID
+  uint64_t generation = 0;
+  uint64_t membership_index = 0;  // index in the shard's log at which it had `nodes`
+  std::vector<NodeInfo> nodes;    // sorted by id
+  bool draining = false;          // The shard must give up its slots.
+  uint64_t users_version = 0;     // a version that the shard has reached
+
+  const NodeInfo* FindNode(uint64_t node_id) const {
+    const auto node = std::ranges::find(nodes, node_id, &NodeInfo::id);
+    return node == nodes.end() ? nullptr : &*node;
+  }
+  static auto Fields(auto& s) {
+    return std::tie(s.id, s.name, s.generation, s.membership_index, s.nodes, s.draining,
+                    s.users_version);
+  }
+  bool operator==(const ShardInfo&) const = default;
+};
+
+// A spare is a blank node that may take the place of a member.
+struct Spare {
+  Address address;
+  // The shard and node that the spare is reserved to replace. Both are 0 while it is free.
+  ShardId shard = kNoShard;
+  uint64_t replaces = 0;
+
+  static auto Fields(auto& s) { return std::tie(s.address, s.shard, s.replaces); }
+  bool operator==(const Spare&) const = default;
+};
+
+struct Directory {
+  uint64_t version = 0;  // raised by the first shard with each change
+  ShardId last_id = kNoShard;
+  std::vector<ShardInfo> shards;  // sorted by id
+  // May be ahead of `version` in a copy, because shards learn of their own migrations first.
+  SlotMap slots;
+  bool balancing = true;  // The balancer carries out its plans.
+  std::vector<Spare> spares;
+
+  // Adds or replaces the entry of a shard, but keeps its `draining` flag.
+  void Put(ShardInfo shard);
+  // Keeps the higher version of the two directories, with the newest epochs and generations of
+  // both.
+  void Merge(Directory other);
+  const ShardInfo* Find(ShardId id) const {
+    const auto shard = std::ranges::find(shards, id, &ShardInfo::id);
+    return shard == shards.end() ? nullptr : &*shard;
+  }
+  static auto Fields(auto& d) {
+    return std::tie(d.version, d.last_id, d.shards, d.slots, d.balancing, d.spares);
+  }
+  bool operator==(const Directory&) const = default;
+};
 
 // migration.h explains the phases.
 enum class Phase : uint8_t {
@@ -34,12 +115,12 @@ struct Migration {
   ShardId target = kNoShard;
   SlotSet slots;
   Phase phase = Phase::kQueued;
-  uint64_t epoch = 0;  // the slots' epoch after the commit
-  uint64_t chunks = 0;  // applied by the target
-  uint64_t begun_index = 0;  // index in this shard's log that created the record
+  uint64_t epoch = 0;           // the slots' epoch after the commit
+  uint64_t chunks = 0;          // applied by the target
+  uint64_t begun_index = 0;     // index in this shard's log that created the record
   int64_t created_unix_ms = 0;  // by this shard's clock, like the next field
   int64_t updated_unix_ms = 0;
-  std::string error;  // why the migration was aborted
+  std::string error;       // why the migration was aborted
   bool cancelled = false;  // aborted by an operator
 
   bool ended() const { return phase >= Phase::kSucceeded; }

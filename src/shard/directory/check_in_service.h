@@ -8,9 +8,9 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
-#include "identity/condition.h"
+#include "identity/view.h"
 #include "shard/core/check_in.h"
-#include "shard/node/service.h"
+#include "shard/node/local_shard.h"
 
 namespace kiwi::shard {
 

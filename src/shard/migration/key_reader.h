@@ -24,7 +24,7 @@
 #include "commands/cluster/migration_log.h"
 #include "commands/keys/value_transfer.h"
 #include "keyspace/change.h"
-#include "shard/node/service.h"
+#include "shard/node/local_shard.h"
 
 namespace kiwi::shard {
 
@@ -118,7 +118,7 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   mutable Mutex mu_;
   uint32_t scan_slot_ KIWI_GUARDED_BY(mu_) = 0;  // The scan has finished all lower slots.
   uint64_t cursor_ KIWI_GUARDED_BY(mu_) = 0;     // The scan's place in the next slot.
-  Keys early_ KIWI_GUARDED_BY(mu_);  // Keys queued before the scan reached them.
+  Keys early_ KIWI_GUARDED_BY(mu_);              // Keys queued before the scan reached them.
   Keys this_round_ KIWI_GUARDED_BY(mu_);         // Stale keys that were current before.
   Keys next_round_ KIWI_GUARDED_BY(mu_);
   std::deque<Item> queue_ KIWI_GUARDED_BY(mu_);

@@ -11,16 +11,78 @@
 #include <optional>
 #include <set>
 #include <string>
+#include <tuple>
 #include <utility>
 #include <vector>
 
+#include "base/clock.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "raft/transport/calls.h"
-#include "shard/core/directory.h"
-#include "shard/node/self.h"
+#include "shard/core/state.h"
+
+namespace kiwi::raft {
+class Node;
+}  // namespace kiwi::raft
 
 namespace kiwi::shard {
+
+class Store;
+
+struct Leadership {
+  uint64_t node = 0;  // 0 if no leader is known
+  uint64_t term = 0;
+  Address address;  // port 0 if unknown
+
+  static auto Fields(auto& l) { return std::tie(l.node, l.term, l.address); }
+};
+
+// Identifies the node's Raft group. The cluster id of a blank node is 0.
+struct Group {
+  uint64_t cluster_id = 0;
+  ShardId shard = kNoShard;
+  uint64_t generation = 0;
+
+  static auto Fields(auto& g) { return std::tie(g.cluster_id, g.shard, g.generation); }
+};
+
+// This node's state, leader and peers. Implementations are thread-safe, and never wait for a disk.
+class Self {
+ public:
+  virtual ~Self() = default;
+
+  virtual std::shared_ptr<const ShardState> state() const = 0;
+  virtual uint64_t id() const = 0;
+  // Returns the id of the shard's leader, or 0. Takes no lock.
+  virtual uint64_t leader() const = 0;
+  // Returns true once this node knows that it was removed, or that its generation has ended. Takes
+  // no lock.
+  virtual bool barred() const = 0;
+  // These take the lock of the Raft core.
+  virtual Group group() const = 0;
+  virtual Leadership leadership() const = 0;
+  virtual std::vector<Address> peers() const = 0;  // the other members of the shard
+};
+
+class RaftSelf final : public Self {
+ public:
+  // The pointers must outlive this object.
+  RaftSelf(const Store* store, raft::Node* node, std::function<bool()> barred)
+      : store_(*store), node_(*node), barred_(std::move(barred)) {}
+
+  std::shared_ptr<const ShardState> state() const override;
+  uint64_t id() const override;
+  uint64_t leader() const override;
+  bool barred() const override { return barred_(); }
+  Group group() const override;
+  Leadership leadership() const override;
+  std::vector<Address> peers() const override;
+
+ private:
+  const Store& store_;
+  raft::Node& node_;
+  const std::function<bool()> barred_;
+};
 
 // The numbers are part of the wire format.
 enum class Method : uint8_t {
@@ -125,6 +187,58 @@ class RefusingBus final : private raft::Callee {
   void OnCall(raft::CallMessage request, raft::Callee::Reply reply) override;
 
   const Watch watch_;
+};
+
+// Tracks the leader of each shard in memory, and sends requests there. Thread-safe.
+class Router {
+ public:
+  // A term that has not been confirmed for this long yields to a lower one, because a shard that
+  // was restored from a backup may have lower terms than before.
+  static constexpr int64_t kTermTrustedMs = 3000;
+
+  // The pointers must outlive the router, and the router must exist until the transport has stopped.
+  Router(const Self* self, Bus* bus, Clock* clock) : self_(*self), bus_(*bus), clock_(*clock) {}
+
+  // Records the leader of a term, unless that of a later term is known. Ignores node 0.
+  void NoteLeader(ShardId shard, uint64_t node, uint64_t term);
+  // Returns the shard's last known leader, or else any of its nodes. Returns nullopt for an unknown shard.
+  std::optional<NodeInfo> LeaderOf(ShardId shard) const;
+  // Returns LeaderOf the shard that owns the slot.
+  std::optional<NodeInfo> OwnerOf(uint16_t slot) const;
+
+  // Like Bus::Call, for a handler of Bus::HandleOnLeader. The shard may be this node's own. Follows
+  // the hints of nodes that do not lead. Fails with kNotLeader if none leads, and with kNotFound
+  // for an unknown shard.
+  //
+  // Another node is tried only if the request has certainly not been handled. After any other
+  // kNetwork, the next call starts with another node. Requests keep their order only while their
+  // first node is the leader.
+  void CallLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms,
+                  Bus::Reply done);
+
+ private:
+  struct Route {
+    Leadership leader;
+    int64_t noted_ms = 0;
+    std::optional<Address> silent;  // the last node that failed, if none has answered since
+  };
+  struct Search;
+
+  void Note(ShardId shard, const Leadership& leader);
+  // Returns the node with which a call begins. Its port is 0 if any node will do.
+  Address FirstChoice(const ShardInfo& shard) const;
+  // Sends the request to `choice`, or else to any node that has not been tried.
+  void TryNext(const std::shared_ptr<Search>& search, Address choice);
+  void OnOutcome(const std::shared_ptr<Search>& search, Result<std::string> result,
+                 const Bus::Delivery& delivery);
+  void SetSilent(ShardId shard, std::optional<Address> node);
+  int64_t NowMs() const { return clock_.MonotonicNs() / 1'000'000; }
+
+  const Self& self_;
+  Bus& bus_;
+  Clock& clock_;
+  mutable Mutex mu_;
+  std::map<ShardId, Route> routes_ KIWI_GUARDED_BY(mu_);
 };
 
 }  // namespace kiwi::shard

@@ -11,8 +11,8 @@
 #include <string>
 #include <vector>
 
-#include "shard/core/directory.h"
 #include "shard/core/report.h"
+#include "shard/core/state.h"
 #include "shard/plan/snapshot.h"
 
 namespace kiwi::shard {

@@ -3,15 +3,438 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <cmath>
+#include <cstdint>
+#include <functional>
 #include <limits>
 #include <map>
+#include <optional>
+#include <string>
 #include <string_view>
+#include <tuple>
 #include <utility>
+#include <vector>
 
-#include "shard/plan/slot_balance.h"
+#include "shard/core/slots.h"
+#include "shard/plan/health.h"
+#include "shard/plan/snapshot.h"
 
 namespace kiwi::shard {
+
+// --- History ---
+
 namespace {
+
+constexpr int kDoublingsMax = 6;
+// A report that arrives this soon after an action may have been written before it.
+constexpr int64_t kReportTravelMs = 1000;
+
+// Returns the report of the shard's leader if it was written after `since_ms`, or else null.
+const Report* ReportSince(const std::vector<ShardSurvey>& shards, ShardId id, int64_t since_ms,
+                          int64_t now_ms) {
+  const auto shard = std::ranges::find(shards, id, [](const ShardSurvey& s) { return s.info->id; });
+  const NodeSurvey* const leader = shard == shards.end() ? nullptr : shard->Leader();
+  const bool newer =
+      leader != nullptr && now_ms - leader->report_age_ms >= since_ms + kReportTravelMs;
+  return newer ? leader->report : nullptr;
+}
+
+}  // namespace
+
+void Attempts::Note(bool ok, int64_t now_ms) {
+  last_ms = now_ms;
+  failures = ok ? 0 : failures + 1;
+}
+
+int64_t Attempts::CooldownEndMs(const Policy& policy) const {
+  return last_ms + (policy.rest_ms << std::min(failures, kDoublingsMax));
+}
+
+std::vector<History::Outcome> History::Observe(const Snapshot& snapshot,
+                                               const std::vector<ShardSurvey>& shards) {
+  const int64_t now_ms = snapshot.now_ms;
+  // A pause of this process says nothing about the other nodes.
+  const int64_t elapsed_ms = std::min(now_ms - last_ms_.value_or(now_ms), kSilentMs);
+  last_ms_ = now_ms;
+  observed_ms_ += elapsed_ms;
+  for (const ShardSurvey& shard : shards) ObserveShard(shard, now_ms, elapsed_ms);
+
+  std::vector<Outcome> outcomes;
+  std::erase_if(begun_, [&](const Begun& begun) {
+    const Report* const source = ReportSince(shards, begun.action.shard, begun.at_ms, now_ms);
+    // Only a shard without slots can be removed, so its migration has succeeded.
+    const bool removed = snapshot.directory.Find(begun.action.shard) == nullptr;
+    if (!removed && (source == nullptr || source->migrating)) return false;
+    outcomes.push_back({begun.action, removed || source->vitals.slots < begun.source_slots});
+    return true;
+  });
+  for (const Outcome& outcome : outcomes) EndMigration(outcome.action, outcome.ok, now_ms);
+
+  if (shards_.size() > shards.size()) {
+    std::erase_if(shards_,
+                  [&](const auto& s) { return snapshot.directory.Find(s.first) == nullptr; });
+  }
+  return outcomes;
+}
+
+void History::ObserveShard(const ShardSurvey& shard, int64_t now_ms, int64_t elapsed_ms) {
+  ShardHistory& history = shards_[shard.info->id];
+  const NodeSurvey* const leader = shard.Leader();
+  if (leader != nullptr) {
+    // A new leader may still be applying its log, so its sizes cannot be trusted at once. The
+    // cooldown also lets an operator add several shards before slots begin to move.
+    const bool elected = std::exchange(history.term, leader->report->term) != leader->report->term;
+    if (elected || leader->report->migrating) history.migrations.last_ms = now_ms;
+    history.slots = leader->report->vitals.slots;
+  }
+
+  std::erase_if(history.nodes, [&](const auto& node) { return shard.Find(node.first) == nullptr; });
+  for (const NodeSurvey& node : shard.nodes) {
+    NodeHistory& past = history.nodes[node.info->id];
+    past.ill_ms = node.health.ill() ? past.ill_ms + elapsed_ms : 0;
+    past.dead_ms = node.heard() ? 0 : past.dead_ms + (leader != nullptr ? elapsed_ms : 0);
+  }
+}
+
+void History::Note(const Action& action, bool ok, int64_t now_ms) {
+  ShardHistory& shard = shards_[action.shard];
+  if (action.kind == ActionKind::kTransferLeader) {
+    shard.transfers.Note(ok, now_ms);
+    transferred_ms_ = now_ms;
+  } else if (action.kind != ActionKind::kMigrate) {
+    shard.replacements.Note(ok, now_ms);
+  } else if (ok) {
+    begun_.push_back({action, now_ms, shard.slots});
+    shard.awaited = shards_[action.target].awaited = true;
+    balancing_ = true;
+  } else {
+    EndMigration(action, false, now_ms);
+  }
+}
+
+// It is not known which side has caused a failure, so both back off.
+void History::EndMigration(const Action& action, bool ok, int64_t now_ms) {
+  for (const ShardId id : {action.shard, action.target}) {
+    shards_[id].migrations.Note(ok, now_ms);
+    shards_[id].awaited = false;
+  }
+  if (!ok) shards_[action.shard].refused = action.slots;
+}
+
+const ShardHistory& History::Of(ShardId shard) const {
+  static const ShardHistory kEmpty;
+  const auto history = shards_.find(shard);
+  return history == shards_.end() ? kEmpty : history->second;
+}
+
+NodeHistory History::Of(ShardId shard, uint64_t node) const {
+  const auto& nodes = Of(shard).nodes;
+  const auto history = nodes.find(node);
+  return history == nodes.end() ? NodeHistory() : history->second;
+}
+
+namespace {
+
+// --- Balancing slots ---
+
+// Chooses the migrations that even out the data.
+//
+// A slot weighs its bytes plus 1 KB. So shards with hardly any data get equal numbers of slots, and no threshold
+// switches between two rules. Each shard aims at an equal share of the weight. A shard with one slot above that
+// share aims at keeping only this slot, and the others share the rest.
+//
+// Except for draining, a migration must leave its target clearly lighter than its source was. This lowers the
+// sum of the squared weights, so migrations come to an end while the data stay the same.
+
+// One shard. The first three numbers cover the slots that it owns.
+struct ShardLoad {
+  ShardId id = kNoShard;
+  uint64_t slots = 0;
+  uint64_t bytes = 0;
+  uint64_t largest_slot_bytes = 0;
+  uint64_t room_bytes = 0;
+  bool cache = false;  // Evicts keys for new ones, so it has the same room for each migration.
+  SlotSet owned;
+  const SlotSizes* sizes = nullptr;  // the sizes of `owned`; null if unknown
+  bool draining = false;
+  bool busy = false;  // Migrating or cooling down, and available again soon.
+  bool gives = true;
+  bool takes = true;
+  int failures = 0;  // consecutive failed migrations
+  SlotSet refused;   // slots that move only if no others can
+};
+
+struct SlotChoice {
+  std::optional<Action> action;
+  ShardId needs_sizes = kNoShard;  // The choice depends on the sizes of this shard's slots.
+};
+
+constexpr double kEvenTolerance = 0.05;
+constexpr double kSlotWeight = 1024;
+// Limits the ranges of one migration, which adds up to twice as many runs to the slot map.
+constexpr size_t kRangesMax = 16;
+constexpr int kHalvingsMax = 14;
+// Fractions of the share.
+constexpr double kStep = kEvenTolerance / 2;  // minimum target size of a migration
+constexpr double kWorthwhile = 0.01;          // Smaller migrations are skipped.
+constexpr double kMargin = 0.02;  // The target stays this much lighter than the source was.
+
+double WeightOf(uint64_t bytes, uint64_t slots = 1) {
+  return static_cast<double>(bytes) + kSlotWeight * static_cast<double>(slots);
+}
+
+struct Weighed {
+  const ShardLoad* shard = nullptr;
+  double weight = 0;
+  double excess = 0;  // weight above the shard's aim; negative if below
+};
+
+struct Scale {
+  double share = 0;
+  std::vector<Weighed> shards;
+};
+
+Scale Weigh(const std::vector<ShardLoad>& shards) {
+  Scale scale;
+  double total = 0;
+  std::vector<double> largest;
+  for (const ShardLoad& shard : shards) {
+    scale.shards.push_back({&shard, WeightOf(shard.bytes, shard.slots)});
+    total += scale.shards.back().weight;
+    if (!shard.draining) largest.push_back(WeightOf(shard.largest_slot_bytes));
+  }
+  // Each slot above the share takes a shard for itself, which lowers the share of the others.
+  std::ranges::sort(largest);
+  const auto share = [&] {
+    return total / static_cast<double>(std::max<size_t>(1, largest.size()));
+  };
+  for (; largest.size() > 1 && largest.back() > share(); largest.pop_back())
+    total -= largest.back();
+  scale.share = std::max(share(), kSlotWeight);
+  for (Weighed& weighed : scale.shards) {
+    const ShardLoad& shard = *weighed.shard;
+    const double aim = std::max(scale.share, WeightOf(shard.largest_slot_bytes));
+    weighed.excess = weighed.weight - (shard.draining ? 0 : aim);
+  }
+  return scale;
+}
+
+bool HasSlotAt(const SlotSet& slots, int slot) {
+  return slot >= 0 && slot < kSlotCount && slots.Contains(static_cast<uint16_t>(slot));
+}
+
+bool Touches(const SlotRange& range, const SlotSet& slots) {
+  return HasSlotAt(slots, range.first - 1) || HasSlotAt(slots, range.last + 1);
+}
+
+struct Limits {
+  double wanted = 0;  // approximate weight to pick
+  double weight_min = 0;
+  double weight_max = 0;
+  uint64_t bytes_max = 0;   // Only a migration of one slot may be larger.
+  uint64_t room_bytes = 0;  // No migration may be larger.
+};
+
+struct Picked {
+  SlotSet slots;
+  uint64_t bytes = 0;
+  double weight = 0;
+};
+
+// Picks slots of one source for one target.
+class SlotPicker {
+ public:
+  SlotPicker(const SlotSizes& source, const SlotSet& target, const Limits& limits)
+      : source_(source), target_(target), limits_(limits) {}
+
+  // Returns some of `candidates`, which the source owns, or nullopt if none fit the limits.
+  std::optional<Picked> Pick(const SlotSet& candidates) const {
+    // Prefer ranges adjacent to the target's, and then short ones, to keep the slot map small.
+    std::vector<SlotRange> ranges = candidates.ranges();
+    std::ranges::stable_sort(ranges, {}, [this](const SlotRange& range) {
+      return std::pair(!Touches(range, target_), range.last - range.first);
+    });
+    Picked picked;
+    for (const SlotRange& range : ranges) {
+      if (!TakeFrom(range, &picked)) break;
+    }
+    if (!picked.slots.empty() && picked.weight >= limits_.weight_min) return picked;
+    return PickOne(candidates);
+  }
+
+ private:
+  const uint64_t* SizesOf(const SlotRange& range) const {
+    size_t index = 0;
+    for (const SlotRange& owned : source_.slots.ranges()) {
+      if (range.first <= owned.last) return &source_.bytes[index + range.first - owned.first];
+      index += owned.last - owned.first + 1U;
+    }
+    return nullptr;
+  }
+
+  // Takes slots from one end of the range, and skips those that are too large. Returns false once
+  // there are enough.
+  bool TakeFrom(const SlotRange& range, Picked* picked) const {
+    const uint64_t* const sizes = SizesOf(range);
+    const uint64_t bytes_max = std::min(limits_.bytes_max, limits_.room_bytes);
+    const int step = HasSlotAt(target_, range.first - 1) ? 1 : -1;
+    std::optional<SlotRange> run;
+    const auto end_run = [&] {
+      if (run) picked->slots = picked->slots | SlotSet(*std::exchange(run, std::nullopt));
+      return picked->slots.ranges().size() < kRangesMax;
+    };
+    for (int at = step > 0 ? range.first : range.last; at >= range.first && at <= range.last;
+         at += step) {
+      const uint64_t bytes = sizes[at - range.first];
+      const double weight = WeightOf(bytes);
+      if (picked->weight + weight / 2 <= limits_.wanted &&
+          picked->weight + weight <= limits_.weight_max && bytes <= bytes_max - picked->bytes) {
+        const auto slot = static_cast<uint16_t>(at);
+        run = run ? SlotRange{std::min(run->first, slot), std::max(run->last, slot)}
+                  : SlotRange{slot, slot};
+        picked->bytes += bytes;
+        picked->weight += weight;
+      } else if (!end_run() ||
+                 picked->weight >= 0.9 * std::min(limits_.wanted, static_cast<double>(bytes_max))) {
+        return false;
+      }
+    }
+    return end_run();
+  }
+
+  // Returns the smallest slot that is worth a migration of its own, even if it is larger than wanted.
+  std::optional<Picked> PickOne(const SlotSet& candidates) const {
+    std::optional<Picked> best;
+    for (const SlotRange& range : candidates.ranges()) {
+      const uint64_t* const sizes = SizesOf(range);
+      for (uint16_t slot = range.first; slot <= range.last; ++slot) {
+        const uint64_t bytes = sizes[slot - range.first];
+        const double weight = WeightOf(bytes);
+        if (weight < limits_.weight_min || weight > limits_.weight_max) continue;
+        if (bytes > limits_.room_bytes || (best && best->bytes <= bytes)) continue;
+        best = Picked{SlotSet({slot, slot}), bytes, weight};
+      }
+    }
+    return best;
+  }
+
+  const SlotSizes& source_;
+  const SlotSet& target_;
+  const Limits limits_;
+};
+
+// Returns nullopt if the source should give nothing to the target. With `patient`, a better pair may be
+// available soon, so only a migration that both sides need is made.
+std::optional<Limits> LimitsOf(const Weighed& source, const Weighed& target, double share,
+                               bool patient, uint64_t bytes_max) {
+  const double need = std::min(source.excess, -target.excess);
+  const double step = kStep * share;
+  // A cache cannot evict keys that are still arriving. Small steps let it evict the least useful
+  // keys.
+  if (target.shard->cache) bytes_max = std::min(bytes_max, target.shard->room_bytes / 4);
+  Limits limits{.bytes_max = bytes_max, .room_bytes = target.shard->room_bytes};
+  if (source.shard->draining) {
+    if (need <= 0 && patient) return std::nullopt;
+    const bool all = need <= 0 || source.weight - need < step;
+    limits.wanted = all ? source.weight : std::max(need, step);
+    limits.weight_max = std::numeric_limits<double>::infinity();
+  } else {
+    const bool uneven = std::max(source.excess, -target.excess) > kEvenTolerance * share;
+    if (need <= (patient ? step : 0) || !uneven) return std::nullopt;
+    limits.wanted = std::max(need, step);
+    limits.weight_min = std::min(kWorthwhile * share, static_cast<double>(bytes_max) / 2);
+    limits.weight_max = source.weight - target.weight - kMargin * share;
+  }
+  // Halve the amount after each failure, which isolates a slot that cannot move.
+  if (const int failures = source.shard->failures; failures > 0) {
+    limits.wanted = std::ldexp(std::min(limits.wanted, WeightOf(bytes_max, source.shard->slots)),
+                               -std::min(failures, kHalvingsMax));
+    limits.wanted = std::max(limits.wanted, 2 * limits.weight_min);
+  }
+  return limits;
+}
+
+// Returns the shards that may take slots from `source`, the best one first.
+std::vector<const Weighed*> TargetsFor(const Weighed& source, const Scale& scale) {
+  using Rank = std::tuple<int, bool, double, const Weighed*>;
+  std::vector<Rank> ranks;
+  for (const Weighed& target : scale.shards) {
+    const ShardLoad& shard = *target.shard;
+    if (&target == &source || shard.draining || shard.busy || !shard.takes) continue;
+    if (target.excess >= 0 && !source.shard->draining) continue;
+    const bool neighbour =
+        -target.excess > kEvenTolerance * scale.share &&
+        std::ranges::any_of(source.shard->owned.ranges(),
+                            [&](const SlotRange& range) { return Touches(range, shard.owned); });
+    ranks.emplace_back(shard.failures, !neighbour, target.weight, &target);
+  }
+  std::ranges::sort(ranks);
+  std::vector<const Weighed*> targets;
+  targets.reserve(ranks.size());
+  for (const Rank& rank : ranks) targets.push_back(std::get<const Weighed*>(rank));
+  return targets;
+}
+
+std::string ReasonFor(const Weighed& source, const Weighed& target, double share) {
+  if (source.shard->draining) return fmt::format("shard {} is draining", source.shard->id);
+  if (target.shard->slots == 0) return fmt::format("shard {} has no slots", target.shard->id);
+  const Weighed& worse = source.excess > -target.excess ? source : target;
+  return fmt::format("shard {} is {:.0f} % {} its share", worse.shard->id,
+                     100 * std::abs(worse.excess) / share, worse.excess > 0 ? "above" : "below");
+}
+
+Action MigrationOf(const Weighed& source, const Weighed& target, const Picked& picked,
+                   double share) {
+  return {
+      .kind = ActionKind::kMigrate,
+      .shard = source.shard->id,
+      .target = target.shard->id,
+      .slots = picked.slots,
+      .bytes = picked.bytes,
+      .description = fmt::format("migrate {} slots ({}) from shard {} to shard {}, because {}",
+                                 picked.slots.size(), DescribeBytes(picked.bytes), source.shard->id,
+                                 target.shard->id, ReasonFor(source, target, share))};
+}
+
+// Returns true if a draining shard has slots, or another shard is further than `tolerance` from its
+// aim. The tolerance is a fraction of the share.
+bool IsUneven(const std::vector<ShardLoad>& shards, double tolerance) {
+  const Scale scale = Weigh(shards);
+  return std::ranges::any_of(scale.shards, [&](const Weighed& weighed) {
+    return std::abs(weighed.excess) > (weighed.shard->draining ? 0 : tolerance * scale.share);
+  });
+}
+
+// Chooses the next migration that brings the shards within kEvenTolerance. It has at most
+// `bytes_max` bytes, unless it has only one slot.
+SlotChoice ChooseMigration(const std::vector<ShardLoad>& shards, uint64_t bytes_max) {
+  const Scale scale = Weigh(shards);
+  const bool patient = std::ranges::any_of(shards, &ShardLoad::busy);
+  std::vector<const Weighed*> sources;
+  for (const Weighed& source : scale.shards) {
+    if (source.excess > 0 && source.shard->gives && !source.shard->busy) sources.push_back(&source);
+  }
+  std::ranges::stable_sort(sources, std::greater(), [](const Weighed* source) {
+    return std::pair(source->shard->draining, source->excess);
+  });
+
+  for (const Weighed* source : sources) {
+    const ShardLoad& giver = *source->shard;
+    for (const Weighed* target : TargetsFor(*source, scale)) {
+      const std::optional<Limits> limits =
+          LimitsOf(*source, *target, scale.share, patient, bytes_max);
+      if (!limits) continue;
+      if (giver.sizes == nullptr) return {.needs_sizes = giver.id};
+      const SlotPicker picker(*giver.sizes, target->shard->owned, *limits);
+      std::optional<Picked> picked = picker.Pick(giver.owned - giver.refused);
+      if (!picked && !giver.refused.empty()) picked = picker.Pick(giver.owned);
+      if (picked) return {.action = MigrationOf(*source, *target, *picked, scale.share)};
+    }
+  }
+  return {};
+}
+
+// --- The planner ---
 
 constexpr double kUnevenTolerance = 0.2;
 constexpr int64_t kJoinMs = 60'000;  // minimum time for a spare to restart as a member
@@ -87,10 +510,10 @@ class Planner {
   std::optional<Candidate> BestSpare(const ShardSurvey& shard, const NodeSurvey& old) const;
   ShardLoad LoadOf(const ShardSurvey& shard, SlotSet owned) const;
   // Returns true if the shard's leader has reported since the cooldown after these attempts ended.
-  bool Rested(const ShardSurvey& shard, Attempts ShardHistory::* attempts) const {
+  bool CooledDown(const ShardSurvey& shard, Attempts ShardHistory::* attempts) const {
     const NodeSurvey* const leader = shard.Leader();
     return leader != nullptr && snapshot_.now_ms - leader->report_age_ms >=
-                                    (history_.Of(shard.info->id).*attempts).RestEndMs(policy_);
+                                    (history_.Of(shard.info->id).*attempts).CooldownEndMs(policy_);
   }
   bool Replacing(const ShardSurvey& shard) const {
     return std::ranges::count(snapshot_.directory.spares, shard.info->id, &Spare::shard) != 0;
@@ -150,7 +573,7 @@ Planner::Next Planner::ContinueReplacements() {
                     .description = fmt::format("release the spare {}, because shard {} was removed",
                                                spare.address.ToString(), spare.shard)};
     }
-    if (!Rested(*shard, &ShardHistory::replacements)) continue;
+    if (!CooledDown(*shard, &ShardHistory::replacements)) continue;
     if (Next action = ContinueReplacement(*shard, spare))
       return ActionOn(*shard, *std::move(action));
   }
@@ -206,7 +629,7 @@ Planner::Next Planner::SwapMembers(const ShardSurvey& shard, const NodeSurvey& o
     return step(ActionKind::kRemove, old, fresh, "remove",
                 fmt::format("node {} has replaced it", fresh.info->id));
   }
-  if (Migrating(shard) || !Rested(shard, &ShardHistory::transfers)) return std::nullopt;
+  if (Migrating(shard) || !CooledDown(shard, &ShardHistory::transfers)) return std::nullopt;
   return step(ActionKind::kTransferLeader, fresh, fresh, "transfer the leadership to",
               "it replaces the leader");
 }
@@ -241,7 +664,7 @@ Planner::Next Planner::ReplaceDead() {
   for (const ShardSurvey& shard : shards_) {
     for (const NodeSurvey& node : shard.nodes) {
       if (!node.info->voter || !Dead(shard, node)) continue;
-      if (Replacing(shard) || !Rested(shard, &ShardHistory::replacements)) continue;
+      if (Replacing(shard) || !CooledDown(shard, &ShardHistory::replacements)) continue;
       if (const std::optional<Candidate> spare = BestSpare(shard, node)) {
         const int64_t dead_ms = history_.Of(shard.info->id, node.info->id).dead_ms;
         return Reservation(shard, node, spare->address,
@@ -261,7 +684,7 @@ Planner::Next Planner::SpreadReplicas() {
   for (const ShardSurvey& shard : shards_) {
     const auto sound = [](const NodeSurvey& node) { return node.reports() && !node.health.ill(); };
     if (shard.info->draining || !std::ranges::all_of(shard.nodes, sound)) continue;
-    if (!Rested(shard, &ShardHistory::replacements)) continue;
+    if (!CooledDown(shard, &ShardHistory::replacements)) continue;
     // Replacing followers is enough, because the leader can share its host or zone only with a follower.
     for (const NodeSurvey& node : shard.nodes) {
       if (!node.info->voter || &node == shard.Leader()) continue;
@@ -290,7 +713,7 @@ Planner::Next Planner::RelieveIllLeader() {
     const NodeSurvey* const leader = shard.Leader();
     if (leader == nullptr || !leader->health.ill()) continue;
     if (history_.Of(shard.info->id, leader->info->id).ill_ms < policy_.ill_ms) continue;
-    if (!Rested(shard, &ShardHistory::transfers)) continue;
+    if (!CooledDown(shard, &ShardHistory::transfers)) continue;
     const NodeSurvey* best = nullptr;
     for (const NodeSurvey& node : shard.nodes) {
       if (CanLead(node) && (best == nullptr || node.health.score > best->health.score))
@@ -319,7 +742,7 @@ Planner::Next Planner::SpreadLeaders() {
   Next best;
   int best_gap = 1;  // A transfer across a gap of one would only reverse it.
   for (const ShardSurvey& shard : shards_) {
-    if (!Rested(shard, &ShardHistory::transfers) || Migrating(shard)) continue;
+    if (!CooledDown(shard, &ShardHistory::transfers) || Migrating(shard)) continue;
     const std::string_view from = shard.Leader()->report->vitals.host;
     for (const NodeSurvey& node : shard.nodes) {
       if (!CanLead(node)) continue;
@@ -346,7 +769,7 @@ ShardLoad Planner::LoadOf(const ShardSurvey& shard, SlotSet owned) const {
   const bool measured = sizes != snapshot_.sizes.end();
   // The directory learns of a migration after the shard does.
   const bool behind = owned.size() != vitals.slots || (measured && sizes->second.slots != owned);
-  const bool rested = Rested(shard, &ShardHistory::migrations);
+  const bool rested = CooledDown(shard, &ShardHistory::migrations);
   // Other shards do not wait for one that is backing off, or is copying its data to a spare.
   const bool available = (rested || past.migrations.failures == 0) && !Replacing(shard);
   return {.id = shard.info->id,

@@ -15,6 +15,9 @@
 #pragma once
 
 #include <cstddef>
+#include <cstdint>
+#include <limits>
+#include <map>
 #include <optional>
 #include <string>
 #include <vector>
@@ -22,10 +25,87 @@
 #include "base/status.h"
 #include "shard/core/slots.h"
 #include "shard/plan/health.h"
-#include "shard/plan/history.h"
 #include "shard/plan/snapshot.h"
 
 namespace kiwi::shard {
+
+inline constexpr int64_t kLongAgoMs = std::numeric_limits<int64_t>::min() / 2;
+
+struct Attempts {
+  int64_t last_ms = kLongAgoMs;
+  int failures = 0;  // since the last success
+
+  void Note(bool ok, int64_t now_ms);
+  // Returns when the cooldown after the last attempt ends. Each failure doubles it, up to a factor
+  // of 64.
+  int64_t CooldownEndMs(const Policy& policy) const;
+};
+
+struct NodeHistory {
+  int64_t ill_ms = 0;
+  int64_t dead_ms = 0;  // Grows only while the shard has a leader that does not hear the node.
+};
+
+struct ShardHistory {
+  std::map<uint64_t, NodeHistory> nodes;
+  Attempts replacements;
+  Attempts transfers;
+  Attempts migrations;  // includes migrations that operators begin
+  // A planned migration from or to the shard has not been seen to end yet.
+  bool awaited = false;
+  SlotSet refused;  // the slots of the last failed migration
+  // The term and number of slots in its leader's last report.
+  uint64_t term = 0;
+  uint64_t slots = 0;
+};
+
+// Remembers what one snapshot cannot show: how long nodes have been ill or dead, and how recent
+// actions have ended. A new leader of the first shard begins with an empty history, which only
+// delays its actions.
+//
+// A pure state machine; not thread-safe. Times are those of the snapshots.
+class History {
+ public:
+  struct Outcome {
+    Action action;
+    bool ok = false;
+  };
+
+  // Records a snapshot and its survey. Call about once a second, and before each plan. Returns the
+  // planned migrations that have ended since the last call.
+  std::vector<Outcome> Observe(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards);
+  // Notes that an action was tried. For a migration, `ok` says that it has begun.
+  void Note(const Action& action, bool ok, int64_t now_ms);
+  // Notes that no further migration would improve the balance.
+  void NoteBalanced() { balancing_ = false; }
+
+  // Returns an empty history for an unknown shard.
+  const ShardHistory& Of(ShardId shard) const;
+  NodeHistory Of(ShardId shard, uint64_t node) const;
+  // Returns how long snapshots have been observed.
+  int64_t observed_ms() const { return observed_ms_; }
+  // Returns the time of the last transfer of leadership in any shard.
+  int64_t transferred_ms() const { return transferred_ms_; }
+  // Returns true from the start of a planned migration until NoteBalanced.
+  bool balancing() const { return balancing_; }
+
+ private:
+  struct Begun {
+    Action action;
+    int64_t at_ms = 0;
+    uint64_t source_slots = 0;  // the source's slot count at that time
+  };
+
+  void ObserveShard(const ShardSurvey& shard, int64_t now_ms, int64_t elapsed_ms);
+  void EndMigration(const Action& action, bool ok, int64_t now_ms);
+
+  std::map<ShardId, ShardHistory> shards_;
+  std::vector<Begun> begun_;
+  std::optional<int64_t> last_ms_;
+  int64_t observed_ms_ = 0;
+  int64_t transferred_ms_ = kLongAgoMs;
+  bool balancing_ = false;
+};
 
 // Limit for concurrent migrations. No shard takes part in two of them.
 inline constexpr size_t kMigrationsAtOnceMax = 8;
@@ -33,7 +113,7 @@ inline constexpr size_t kMigrationsAtOnceMax = 8;
 struct Decision {
   std::optional<Action> action;
   ShardId needs_sizes = kNoShard;  // Add this shard to Snapshot::sizes, and plan again.
-  std::string obstacle;  // why a needed action cannot be taken now
+  std::string obstacle;            // why a needed action cannot be taken now
   bool balanced = false;           // No migration runs, and none would improve the balance.
 };
 

@@ -8,16 +8,16 @@
 #include <tuple>
 #include <vector>
 
-#include "shard/core/directory.h"
 #include "shard/core/report.h"
 #include "shard/core/slots.h"
+#include "shard/core/state.h"
 
 namespace kiwi::shard {
 
 struct Policy {
   int64_t dead_ms = 600'000;  // A member is replaced once it has been silent for this long.
-  int64_t ill_ms = 30'000;  // A leader hands over once it has been ill for this long.
-  int64_t rest_ms = 10'000;  // cooldown of a shard after an action; longer after failures
+  int64_t ill_ms = 30'000;    // A leader hands over once it has been ill for this long.
+  int64_t rest_ms = 10'000;   // cooldown of a shard after an action; longer after failures
   uint64_t migration_bytes = uint64_t{1} << 30;  // Only a single slot may exceed this size.
 };
 
@@ -44,7 +44,7 @@ struct Snapshot {
   Directory directory;
   std::vector<ReceivedReport> reports;
   std::map<Address, SpareState> spares;  // only those that have been asked
-  std::map<ShardId, SlotSizes> sizes;  // only shards that a plan has asked for
+  std::map<ShardId, SlotSizes> sizes;    // only shards that a plan has asked for
 };
 
 // The numbers are part of the wire format. The first five kinds are the steps of a replacement.

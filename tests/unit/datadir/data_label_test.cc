@@ -39,7 +39,7 @@ struct Case {
   StatusCode code = StatusCode::kConfig;  // of the refusal
 };
 
-TEST(DataLabel, EveryCombinationIsDecided) {
+TEST(DataLabel, DecidesEveryCombination) {
   const Case cases[] = {
       {.name = "a first start", .phase = Phase::kBeginning},
       {.name = "a log without its directory", .log = true, .refusal = "another data directory"},
@@ -108,7 +108,7 @@ TEST(DataLabel, EveryCombinationIsDecided) {
   }
 }
 
-TEST(DataLabel, OnlyTheLogOfTheSameIncarnationBelongsToTheData) {
+TEST(DataLabel, RefusesLogOfAnotherIncarnation) {
   const DataPlace place{
       .dir = "/data", .log_path = "/mnt/log", .log_engine = "rocksdb", .node_id = 1};
   EXPECT_TRUE(CheckIncarnation(place, Label(Phase::kComplete), kIncarnation).ok());
@@ -128,7 +128,7 @@ TEST(DataLabel, NewDataGetTheDiskId) {
   EXPECT_EQ(ClaimData(place)->incarnation, kIncarnation);
 }
 
-TEST(DataLabel, NotesWhereTheLogLies) {
+TEST(DataLabel, RecordsLogPath) {
   const testing::TempDir dir;
   DataPlace place{
       .dir = dir.path(), .log_path = "/mnt/./log/", .log_engine = "rocksdb", .node_id = 1};
@@ -151,7 +151,7 @@ TEST(DataLabel, MemoryIsNotLabelled) {
   EXPECT_TRUE(std::filesystem::is_empty(dir.path()));
 }
 
-TEST(DataLabel, DamageIsNoticedWhereverItIs) {
+TEST(DataLabel, DetectsDamageToAnyByte) {
   const testing::TempDir dir;
   DataLabel label = Label(Phase::kComplete);
   label.keys = {7, 8};

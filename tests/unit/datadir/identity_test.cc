@@ -52,7 +52,7 @@ class IdentityTest : public ::testing::Test {
       .dir = dir_.path(), .log_path = dir_.Child("fast"), .log_engine = "segments", .node_id = 1};
 };
 
-TEST_F(IdentityTest, IsReadAsItWasWritten) {
+TEST_F(IdentityTest, RoundTrips) {
   EXPECT_EQ(*ReadIdentity(dir_.path()), Identity());
   const Identity pending = Pending(kNewDisk);
   EXPECT_EQ(pending.disk, kNewDisk);

@@ -81,7 +81,7 @@ TEST_F(RepairTest, OnlyVoterKeepsItsFiles) {
   EXPECT_EQ(Stored(), label);
 }
 
-TEST_F(RepairTest, WrongLogFolderIsNoDamage) {
+TEST_F(RepairTest, WrongLogFolderIsNotDamage) {
   place_.log_path = dir_.Child("home");
   testing::Touch(dir_.Child("home/letter"));
   EXPECT_EQ(BeginRepair(place_, damage_).status().code(), StatusCode::kConfig);

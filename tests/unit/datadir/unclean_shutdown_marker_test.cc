@@ -1,10 +1,9 @@
-#include "datadir/unclean_shutdown_marker.h"
-
 #include <gtest/gtest.h>
 
 #include <filesystem>
 #include <fstream>
 
+#include "datadir/log_summary.h"
 #include "datadir/small_file.h"
 #include "testing/temp_dir.h"
 
@@ -20,7 +19,7 @@ UncleanShutdownMarker Begin(const std::string& dir, bool lax, const std::string&
   return *std::move(mark);
 }
 
-TEST(UncleanShutdownMarker, DamageCountsAsLostWritesWhereverItIs) {
+TEST(UncleanShutdownMarker, DamageToAnyByteCountsAsLostWrites) {
   const testing::TempDir dir;
   Begin(dir.path(), kLax, "boot 1");
   EXPECT_EQ(*ReadLogMaybeTruncated(dir.path(), "boot 1"), false);
@@ -36,7 +35,7 @@ TEST(UncleanShutdownMarker, DamageCountsAsLostWritesWhereverItIs) {
   }
 }
 
-TEST(UncleanShutdownMarker, OnlyACrashOfTheMachineUnderALaxRunLosesTrust) {
+TEST(UncleanShutdownMarker, OnlyMachineCrashWithoutFsyncLosesWrites) {
   const testing::TempDir dir;
   EXPECT_FALSE(Begin(dir.path(), kLax, "1").log_maybe_truncated()) << "there was nothing to lose";
   EXPECT_FALSE(Begin(dir.path(), kLax, "1").log_maybe_truncated())
@@ -47,7 +46,7 @@ TEST(UncleanShutdownMarker, OnlyACrashOfTheMachineUnderALaxRunLosesTrust) {
   EXPECT_TRUE(Begin(dir.path(), kLax, "3").log_maybe_truncated());
 }
 
-TEST(UncleanShutdownMarker, DistrustLastsUntilItIsTakenBack) {
+TEST(UncleanShutdownMarker, LostWritesAreRememberedUntilLogIsComplete) {
   const testing::TempDir dir;
   (void)Begin(dir.path(), kLax, "1");
   EXPECT_TRUE(Begin(dir.path(), kAlways, "2").log_maybe_truncated()) << "what is lost is lost";
@@ -62,7 +61,7 @@ TEST(UncleanShutdownMarker, DistrustLastsUntilItIsTakenBack) {
       << "the run was marked all the while";
 }
 
-TEST(UncleanShutdownMarker, ANodeThatSyncsAlwaysNeedsNone) {
+TEST(UncleanShutdownMarker, FsyncAlwaysNeedsNoMark) {
   const testing::TempDir dir;
   (void)Begin(dir.path(), kAlways, "1");
   EXPECT_FALSE(std::filesystem::exists(dir.path() + "/" + kShutdownMarkerFileName));
@@ -71,7 +70,7 @@ TEST(UncleanShutdownMarker, ANodeThatSyncsAlwaysNeedsNone) {
   EXPECT_FALSE(Begin(dir.path(), kAlways, "2").log_maybe_truncated());
 }
 
-TEST(UncleanShutdownMarker, AFileThatDoesNotDecodeCountsAsLostWrites) {
+TEST(UncleanShutdownMarker, MalformedFileCountsAsLostWrites) {
   const testing::TempDir dir;
   std::ofstream(dir.path() + "/" + kShutdownMarkerFileName) << "?";
   EXPECT_TRUE(Begin(dir.path(), kLax, "1").log_maybe_truncated());

@@ -6,7 +6,7 @@
 
 #include "base/fields.h"
 #include "base/random.h"
-#include "identity/founding.h"
+#include "identity/admission.h"
 #include "identity/protocol.h"
 #include "identity/recovery.h"
 
@@ -48,7 +48,7 @@ class IdentityTest : public testing::Test {
   Random random_{1};
 };
 
-TEST_F(IdentityTest, ViewSurvivesEncodingButNoTruncation) {
+TEST_F(IdentityTest, ViewRoundTripsAndRejectsTruncation) {
   NodeView view = *Members(3).front().view;
   view.record = *Found(Blanks(3));
   view.record->commands = {{"SET", "a", ""}};
@@ -80,7 +80,7 @@ TEST_F(IdentityTest, MalformedTicketDoesNotDecode) {
   }
 }
 
-TEST_F(IdentityTest, ReplyWithAnyChangedByteCrashesNoPlan) {
+TEST_F(IdentityTest, CorruptReplyDoesNotCrashPlanning) {
   std::vector<Surveyed> nodes = Members(3);
   const std::string good = Encode(*nodes[0].view);
   for (size_t at = 0; at < good.size(); ++at) {

@@ -1,8 +1,7 @@
-#include "membership/checksum_judge.h"
-
 #include <gtest/gtest.h>
 
 #include "base/fields.h"
+#include "membership/checksums.h"
 
 namespace kiwi::membership {
 namespace {
@@ -78,7 +77,7 @@ TEST_F(ChecksumJudgeTest, VotersJudgeLearner) {
   EXPECT_EQ(Judge({At(5, 1)}), Outcome::kDiverged);
 }
 
-TEST_F(ChecksumJudgeTest, RestartsAtDifferentEntriesNeedCommonOne) {
+TEST_F(ChecksumJudgeTest, DifferentRestartIndexesRequireCommonRestart) {
   const ChecksumSample own{.index = 9, .term = 1, .since = 7};
   Report(2, {At(6, 1)});
   EXPECT_FALSE(judge_.NeedsRestart(own, now_ms_));

@@ -1,6 +1,6 @@
-#include "membership/lag_times.h"
-
 #include <gtest/gtest.h>
+
+#include "membership/cluster.h"
 
 namespace kiwi::membership {
 namespace {
@@ -18,7 +18,7 @@ void Grow(LagTimes* times, int64_t until_ms, int64_t step_ms) {
     times->AddSample(ms, static_cast<raft::LogIndex>(ms));
 }
 
-TEST(LagTimes, ALagIsTheAgeOfTheOldestEntryThatIsMissing) {
+TEST(LagTimes, LagIsAgeOfOldestMissingEntry) {
   LagTimes times;
   const auto lag_ms = [&](raft::LogIndex match) {
     return times.LagOf(PeerAt(match, 21), 1500, 20, 1500).ms;
@@ -32,7 +32,7 @@ TEST(LagTimes, ALagIsTheAgeOfTheOldestEntryThatIsMissing) {
   EXPECT_EQ(lag_ms(20), 0);
 }
 
-TEST(LagTimes, ANewLeaderEstimatesTheLagFromTheLastContact) {
+TEST(LagTimes, NewLeaderEstimatesLagFromLastContact) {
   LagTimes times;
   Grow(&times, 10'000, 100);
   const auto unanswered = PeerAt(0, 9'001);  // The leader's term began after entry 9,000.
@@ -43,7 +43,7 @@ TEST(LagTimes, ANewLeaderEstimatesTheLagFromTheLastContact) {
   EXPECT_EQ(times.LagOf(unanswered, -1, 10'000, 10'000).ms, 900);
 }
 
-TEST(LagTimes, ALagKeepsGrowingBeyondTheNumberOfSamples) {
+TEST(LagTimes, LagKeepsGrowingBeyondSampleLimit) {
   constexpr int64_t kEndMs = 500 * LagTimes::kSamplesMax;
   LagTimes times;
   Grow(&times, kEndMs, 100);

@@ -1,6 +1,4 @@
 // Tests that messages and membership changes round-trip, and that damaged ones are rejected.
-#include "raft/core/codec.h"
-
 #include <gtest/gtest.h>
 
 #include <memory>
@@ -10,6 +8,7 @@
 #include "base/fields.h"
 #include "base/hash.h"
 #include "base/random.h"
+#include "raft/core/message.h"
 
 namespace kiwi::raft {
 namespace {

@@ -54,7 +54,7 @@ void Settle(Core* node, TestLog* log) {
   }
 }
 
-TEST(RawNodeTest, SingleNodeLeadsOnlyAfterDurableVote) {
+TEST(CoreTest, SingleNodeLeadsOnlyAfterDurableVote) {
   TestLog log({1});
   auto node = Start(1, &log);
   ASSERT_TRUE(node->Campaign().ok());
@@ -69,7 +69,7 @@ TEST(RawNodeTest, SingleNodeLeadsOnlyAfterDurableVote) {
   EXPECT_EQ(node->leader(), node->id());
 }
 
-TEST(RawNodeTest, SingleNodeCommitsOnlyDurableEntries) {
+TEST(CoreTest, SingleNodeCommitsOnlyDurableEntries) {
   TestLog log({1});
   auto node = Start(1, &log);
   ASSERT_TRUE(node->Campaign().ok());
@@ -95,7 +95,7 @@ TEST(RawNodeTest, SingleNodeCommitsOnlyDurableEntries) {
   EXPECT_FALSE(node->HasReady());
 }
 
-TEST(RawNodeTest, AllowsSeveralUnpersistedReadys) {
+TEST(CoreTest, AllowsSeveralUnpersistedReadys) {
   TestLog log({1});
   auto node = Start(1, &log);
   ASSERT_TRUE(node->Campaign().ok());
@@ -114,7 +114,7 @@ TEST(RawNodeTest, AllowsSeveralUnpersistedReadys) {
   EXPECT_EQ(Next(node.get()).committed_entries.size(), 2u);
 }
 
-TEST(RawNodeTest, RestartedNodeReturnsUnappliedEntries) {
+TEST(CoreTest, RestartedNodeReturnsUnappliedEntries) {
   TestLog log({1});
   {
     auto node = Start(1, &log);
@@ -139,7 +139,7 @@ TEST(RawNodeTest, RestartedNodeReturnsUnappliedEntries) {
   EXPECT_EQ(applied, (std::vector<std::string>{"b", ""}));
 }
 
-TEST(RawNodeTest, RefusesInconsistentStoredState) {
+TEST(CoreTest, RefusesInconsistentStoredState) {
   TestLog log({1});
   log.SetHardState({.term = 1, .vote = 1, .commit = 5});
   CoreOptions options;
@@ -153,7 +153,7 @@ TEST(RawNodeTest, RefusesInconsistentStoredState) {
   EXPECT_EQ(Core::Create(options, &log).status().code(), StatusCode::kConfig);
 }
 
-TEST(RawNodeTest, RefusesProposalAboveUncommittedLimit) {
+TEST(CoreTest, RefusesProposalAboveUncommittedLimit) {
   TestLog log({1});
   CoreOptions options;
   options.id = 1;
@@ -168,7 +168,7 @@ TEST(RawNodeTest, RefusesProposalAboveUncommittedLimit) {
   EXPECT_TRUE(node->Propose(Bytes("y")).ok());
 }
 
-TEST(RawNodeTest, MembershipChangesApplyOneAtATime) {
+TEST(CoreTest, MembershipChangesApplyOneAtATime) {
   TestLog log({1});
   auto node = Start(1, &log);
   ASSERT_TRUE(node->Campaign().ok());
@@ -185,7 +185,7 @@ TEST(RawNodeTest, MembershipChangesApplyOneAtATime) {
 }
 
 // Replaying a change has no effect, even if it only updates a member's record.
-TEST(RawNodeTest, ReplayedUpdateDoesNotRestoreOldAddress) {
+TEST(CoreTest, ReplayedUpdateDoesNotRestoreOldAddress) {
   TestLog log({1});
   const auto move = [&](Core* node, const char* host) {
     ConfChange change = One(ConfChangeType::kUpdate, 1);
@@ -218,7 +218,7 @@ TEST(RawNodeTest, ReplayedUpdateDoesNotRestoreOldAddress) {
   EXPECT_EQ(node->membership(), known);
 }
 
-TEST(RawNodeTest, SingleVoterLeadsAfterPossibleLeaseEnds) {
+TEST(CoreTest, SingleVoterLeadsAfterPossibleLeaseEnds) {
   TestLog log({1, 2});
   Membership alone;
   alone.voters = {1};
@@ -236,7 +236,7 @@ TEST(RawNodeTest, SingleVoterLeadsAfterPossibleLeaseEnds) {
   EXPECT_EQ(node->role(), Role::kLeader);
 }
 
-TEST(RawNodeTest, SendsWholeLogToMemberWithNewLog) {
+TEST(CoreTest, SendsWholeLogToMemberWithNewLog) {
   TestLog log({1});
   auto node = Start(1, &log);
   ASSERT_TRUE(node->Campaign().ok());
@@ -275,7 +275,7 @@ TEST(RawNodeTest, SendsWholeLogToMemberWithNewLog) {
   EXPECT_EQ(node->GetProgress().back().state, "probe");
 }
 
-TEST(RawNodeTest, DoesNotApplyReplayedMembershipChangeTwice) {
+TEST(CoreTest, DoesNotApplyReplayedMembershipChangeTwice) {
   TestLog log({1});
   Membership conf;
   {
@@ -296,7 +296,7 @@ TEST(RawNodeTest, DoesNotApplyReplayedMembershipChangeTwice) {
   EXPECT_EQ(node->applied_index(), node->last_index());
 }
 
-TEST(RawNodeTest, RestoresMembershipFromLog) {
+TEST(CoreTest, RestoresMembershipFromLog) {
   TestLog log({1});
   Membership conf;
   LogIndex applied = 0;

@@ -104,7 +104,7 @@ class DivergenceTest : public ::testing::Test {
   int snapshots_ = 0;
 };
 
-TEST_F(DivergenceTest, LeaderCountsNothingOfTheFollower) {
+TEST_F(DivergenceTest, LeaderIgnoresFollowersAcknowledgements) {
   Elect();
   ASSERT_EQ(leader_.core->role(), Role::kLeader);
   EXPECT_TRUE(follower_.core->diverged());

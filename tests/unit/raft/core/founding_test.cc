@@ -80,7 +80,7 @@ TEST_F(FoundingTest, SnapshotOfAClonedClusterIsNotSent) {
   ExpectToBeginWithSnapshotAt(5);
 }
 
-TEST_F(FoundingTest, SnapshotOfAPartOfTheDonorsDataIsNotSent) {
+TEST_F(FoundingTest, PartialSnapshotOfDonorIsNotSent) {
   Found(5);
   donor_log().CreateSnapshot(3, first_);
   ExpectToBeginWithSnapshotAt(5);

@@ -12,9 +12,9 @@ namespace kiwi::raft {
 namespace {
 
 // A log whose answers a test can falsify.
-class BentLog final : public LogReader {
+class FalsifiedLog final : public LogReader {
  public:
-  explicit BentLog(std::vector<NodeId> voters) : log(std::move(voters)) {}
+  explicit FalsifiedLog(std::vector<NodeId> voters) : log(std::move(voters)) {}
 
   Result<InitialState> GetInitialState() const override {
     if (!state_fails.ok()) return state_fails;
@@ -72,7 +72,7 @@ class LoadTest : public ::testing::Test {
     log_.log.SetHardState({.term = 1, .vote = kNoNode, .commit = commit});
   }
 
-  BentLog log_{{1, 2, 3}};
+  FalsifiedLog log_{{1, 2, 3}};
 };
 
 TEST_F(LoadTest, RefusesOptionsOutOfRange) {
@@ -207,7 +207,7 @@ class FailingLogTest : public ::testing::Test {
     ASSERT_TRUE(node_->Step(std::move(m)).ok());
   }
 
-  BentLog log_{{1, 2}};
+  FalsifiedLog log_{{1, 2}};
   std::unique_ptr<Core> node_;
 };
 

@@ -110,7 +110,7 @@ TEST(LostLeaderTest, ShortBreaksCauseNoElection) {
 }
 
 // Silence without a broken connection takes the full election timeout.
-TEST(LostLeaderTest, PatienceReturnsWithTheLeader) {
+TEST(LostLeaderTest, NormalTimeoutReturnsWithTheLeader) {
   constexpr uint64_t kSeeds = 50;
   uint64_t ticks = 0;
   for (uint64_t seed = 1; seed <= kSeeds; ++seed) {
@@ -124,7 +124,7 @@ TEST(LostLeaderTest, PatienceReturnsWithTheLeader) {
 }
 
 // Without responses, the timeouts soon grow back to their normal length.
-TEST(LostLeaderTest, AttemptsBecomeRare) {
+TEST(LostLeaderTest, ElectionAttemptsBackOff) {
   Trio trio(1);
   for (const NodeId id : {1, 3}) trio.Stop(id);
   trio.Raw(2).ReportUnreachable(1);

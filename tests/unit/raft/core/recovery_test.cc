@@ -107,7 +107,7 @@ TEST_F(RecoveryTest, VotesAgainAfterCatchingUpWithLeader) {
   EXPECT_TRUE(Votes());
 }
 
-TEST_F(RecoveryTest, IgnoresAnswersOfOtherQuestionsAndNodes) {
+TEST_F(RecoveryTest, IgnoresResponsesWithWrongNonceOrSender) {
   const uint64_t question = AskedAfterHeartbeat();
   (void)Hear({.type = MessageType::kRecoveryResponse, .index = 1, .context = question + 1});
   (void)Hear({.type = MessageType::kRecoveryResponse, .index = 1, .context = question}, 3);

@@ -1,6 +1,6 @@
-#include "raft/node/checkpoint_pacer.h"
-
 #include <gtest/gtest.h>
+
+#include "raft/node/checkpoint_scheduler.h"
 
 namespace kiwi::raft {
 namespace {

@@ -19,7 +19,7 @@ bool SendsWithoutAnswers(const Node& leader, NodeId follower) {
   });
 }
 
-TEST(GroupLogTest, KeepsLogOnlyWhileSnapshotIsSent) {
+TEST(ClusterLogTest, KeepsLogOnlyWhileSnapshotIsSent) {
   TestCluster group(3);
   const NodeId leader = group.WaitForLeader();
   for (int i = 0; i < 20; ++i) {
@@ -45,7 +45,7 @@ TEST(GroupLogTest, KeepsLogOnlyWhileSnapshotIsSent) {
       "all of it is compacted");
 }
 
-TEST(GroupLogTest, LeaderWithFullDiskKeepsTryingToHandOver) {
+TEST(ClusterLogTest, LeaderWithFullDiskKeepsTryingToHandOver) {
   TestCluster group(3);
   const NodeId leader = group.WaitForLeader();
   Host& host = group.host(leader);
@@ -70,7 +70,7 @@ TEST(GroupLogTest, LeaderWithFullDiskKeepsTryingToHandOver) {
 }
 
 // The proposer may be a net loop, whose other clients would starve if the disk became slow.
-TEST(GroupLogTest, ProposerDoesNotWriteLeadersEntriesForLong) {
+TEST(ClusterLogTest, ProposerDoesNotWriteLeadersEntriesForLong) {
   constexpr int kMost = 50;
   const std::thread::id proposer = std::this_thread::get_id();
   int in_a_row = 0;  // used only by the proposer

@@ -11,7 +11,7 @@
 namespace kiwi::raft {
 namespace {
 
-TEST(GroupTest, WritesToAnyNodeApplyOnAllNodes) {
+TEST(ClusterTest, WritesToAnyNodeApplyOnAllNodes) {
   TestCluster group(3);
   group.WaitForLeader();
   std::vector<std::thread> clients;
@@ -56,7 +56,7 @@ TEST(GroupTest, WritesToAnyNodeApplyOnAllNodes) {
   EXPECT_GE(granted, 2U) << "a pre-vote and a vote of at least one other";
 }
 
-TEST(GroupTest, RetiredLeaderServesNothingButStillWritesACheckpoint) {
+TEST(ClusterTest, RetiredLeaderServesNothingButStillWritesACheckpoint) {
   Write write("late");
   TestCluster group(3, {}, /*leader_wait_ms=*/100);
   const NodeId old = group.WaitForLeader();
@@ -79,7 +79,7 @@ TEST(GroupTest, RetiredLeaderServesNothingButStillWritesACheckpoint) {
   EXPECT_EQ(later.commit_index, retired.commit_index);
 }
 
-TEST(GroupTest, LeaderRefusesInvalidForwardedWrite) {
+TEST(ClusterTest, LeaderRefusesInvalidForwardedWrite) {
   TestCluster group(3);
   const NodeId leader = group.WaitForLeader();
   Node& follower = group.node(group.Follower(leader));
@@ -97,7 +97,7 @@ TEST(GroupTest, LeaderRefusesInvalidForwardedWrite) {
   }
 }
 
-TEST(GroupTest, ReadsSeeWritesAcknowledgedElsewhere) {
+TEST(ClusterTest, ReadsSeeWritesAcknowledgedElsewhere) {
   TestCluster group(3);
   group.WaitForLeader();
   for (int i = 0; i < 60; ++i) {
@@ -120,7 +120,7 @@ TEST(GroupTest, ReadsSeeWritesAcknowledgedElsewhere) {
 
 int64_t Now() { return SystemClock().MonotonicNs(); }
 
-TEST(GroupTest, FollowerKnowsFreshnessUntilIsolated) {
+TEST(ClusterTest, FollowerKnowsFreshnessUntilIsolated) {
   constexpr int64_t kMinute = 60'000'000'000;
   TestCluster group(3);
   const NodeId follower = group.Follower(group.WaitForLeader());
@@ -158,7 +158,7 @@ TEST(GroupTest, FollowerKnowsFreshnessUntilIsolated) {
   EXPECT_TRUE(node.FreshWithin(Now() - cut_ns));
 }
 
-TEST(GroupTest, FormerLeaderDoesNotProveFreshness) {
+TEST(ClusterTest, FormerLeaderDoesNotProveFreshness) {
   TestCluster group(3);
   const NodeId old = group.WaitForLeader();
   Read read;
@@ -181,7 +181,7 @@ TEST(GroupTest, FormerLeaderDoesNotProveFreshness) {
       "some ticks");
 }
 
-TEST(GroupTest, IsolatedLeaderRefusesReadsAndWritesAreUnknown) {
+TEST(ClusterTest, IsolatedLeaderRefusesReadsAndWritesAreUnknown) {
   TestCluster group(3, {}, /*leader_wait_ms=*/500);
   const NodeId old = group.WaitForLeader();
   group.Isolate(old);
@@ -208,7 +208,7 @@ TEST(GroupTest, IsolatedLeaderRefusesReadsAndWritesAreUnknown) {
   EXPECT_EQ(std::count(names.begin(), names.end(), "lost"), 0);
 }
 
-TEST(GroupTest, WritesWaitForLeader) {
+TEST(ClusterTest, WritesWaitForLeader) {
   TestCluster group(3);
   const NodeId old = group.WaitForLeader();
   const NodeId follower = group.Follower(old);
@@ -220,7 +220,7 @@ TEST(GroupTest, WritesWaitForLeader) {
   EXPECT_TRUE(write.applied) << "it was not proposed before there was a leader, so it could wait";
 }
 
-TEST(GroupTest, JoiningNodeNeedsSnapshotFirst) {
+TEST(ClusterTest, JoiningNodeNeedsSnapshotFirst) {
   TestCluster group(4);
   Message append;
   append.type = MessageType::kAppend;
@@ -232,7 +232,7 @@ TEST(GroupTest, JoiningNodeNeedsSnapshotFirst) {
   EXPECT_EQ(group.node(4).GetStatus().last_index, 0u) << "what came before the log is in no entry";
 }
 
-TEST(GroupTest, StoppedLeaderProposesNoMembershipChange) {
+TEST(ClusterTest, StoppedLeaderProposesNoMembershipChange) {
   TestCluster group(3);
   const NodeId leader = group.WaitForLeader();
   group.host(leader).Stop();
@@ -241,7 +241,7 @@ TEST(GroupTest, StoppedLeaderProposesNoMembershipChange) {
   EXPECT_FALSE(group.node(leader).driver().ProposeConfChange(change).ok());
 }
 
-TEST(GroupTest, HandoverLosesNoWrite) {
+TEST(ClusterTest, HandoverLosesNoWrite) {
   TestCluster group(3);
   const NodeId old = group.WaitForLeader();
   std::atomic<bool> stop{false};
@@ -265,7 +265,7 @@ TEST(GroupTest, HandoverLosesNoWrite) {
 }
 
 // Stops the leader and then a follower. Their loops stop first, and the last node has no quorum.
-TEST(GroupTest, StoppingNodeAnswersEachRequestOnce) {
+TEST(ClusterTest, StoppingNodeAnswersEachRequestOnce) {
   for (int round = 0; round < 3; ++round) {
     TestCluster group(3);
     const NodeId leader = group.WaitForLeader();

@@ -20,7 +20,7 @@ EntryTime Stamped(EntryClock& clock) {
   return stamp;
 }
 
-TEST(EntryClock, StandsAtTheLastAppliedStamp) {
+TEST(EntryClock, AppliedTimeIsLastAppliedStamp) {
   ManualClock machine(kStartMs);
   EntryClock clock(&machine, {});
   clock.BeginLeading();
@@ -124,7 +124,7 @@ TEST(EntryClock, NewLeaderContinuesFromLastAppliedEntry) {
 // --- In a cluster ---
 
 // A key that expires early is a lost key.
-TEST(EntryClock, NextLeaderContinuesFromToldTime) {
+TEST(EntryClock, NextLeaderContinuesFromBroadcastTime) {
   ManualClock first_machine(kStartMs);
   for (const int64_t skew_ms : {2 * kHourMs, -2 * kHourMs}) {
     ManualClock second_machine(7);

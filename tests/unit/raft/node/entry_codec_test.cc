@@ -101,7 +101,7 @@ TEST(EntryCodec, RefusesNewerVersions) {
   EXPECT_EQ(ReadEnvelope(&in, &envelope).code(), StatusCode::kSerialization);
 }
 
-TEST(EntryCodec, GuardCoversTheRecordsBehindIt) {
+TEST(EntryCodec, GuardCoversFollowingRecords) {
   std::string bytes;
   AppendGuard({.user = "app", .digest = 42}, &bytes);
   bytes += SomeRecords();

@@ -1,5 +1,3 @@
-#include "raft/node/entry_spans.h"
-
 #include <gtest/gtest.h>
 
 #include <memory>
@@ -7,6 +5,7 @@
 #include <vector>
 
 #include "raft/node/entry_codec.h"
+#include "raft/node/entry_trace.h"
 
 namespace kiwi::raft {
 namespace {

@@ -63,7 +63,7 @@ TEST(Forwarding, DamagedRecordRefusesWholeMessage) {
   EXPECT_FALSE(answer.incomplete);
 }
 
-TEST(Forwarding, TakesTraceIdsAlong) {
+TEST(Forwarding, CarriesTraceIds) {
   ForwardedWrite plain(Set("a"));
   ForwardedWrite traced(Set("b"));
   traced.trace_id = "order-17";

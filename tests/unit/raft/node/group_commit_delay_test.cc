@@ -1,11 +1,11 @@
-#include "raft/node/group_commit_delay.h"
-
 #include <gtest/gtest.h>
+
+#include "raft/node/log_persister.h"
 
 namespace kiwi::raft {
 namespace {
 
-TEST(GatheringTest, WaitsForTheAnsweredAndForThoseWhoWaited) {
+TEST(GroupCommitDelayTest, WaitsForAnsweredAndQueuedProposals) {
   GroupCommitDelay delay;
   EXPECT_FALSE(delay.Complete(100)) << "nobody gathers";
   ASSERT_TRUE(delay.Begin(30, 20));
@@ -15,13 +15,13 @@ TEST(GatheringTest, WaitsForTheAnsweredAndForThoseWhoWaited) {
   EXPECT_FALSE(delay.Complete(50));
 }
 
-TEST(GatheringTest, OneClientWaitsForNobody) {
+TEST(GroupCommitDelayTest, SingleClientIsNotDelayed) {
   GroupCommitDelay delay;
   EXPECT_FALSE(delay.Begin(1, 0));
   EXPECT_FALSE(delay.Begin(0, 5)) << "nobody was answered";
 }
 
-TEST(GatheringTest, WhatDoesNotPayBecomesRare) {
+TEST(GroupCommitDelayTest, UnsuccessfulWaitsBackOff) {
   constexpr int kSyncs = 10'000;
   GroupCommitDelay delay;
   int waits = 0;

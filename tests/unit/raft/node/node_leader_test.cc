@@ -293,7 +293,7 @@ TEST_F(NodeLeaderTest, NewWriteWaitsFullTimeAfterOthersWereRefused) {
   EXPECT_EQ(second.error(), ProposalError::kNotLeader);
 }
 
-TEST_F(NodeLeaderTest, NewWriteWaitsFullTimeAfterOthersWereComposed) {
+TEST_F(NodeLeaderTest, NewWriteWaitsFullTimeAfterOthersWereBatched) {
   Lead();
   BeginTransfer();
   const int64_t blocked_ms = clock_.NowMs();

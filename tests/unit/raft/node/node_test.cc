@@ -285,7 +285,7 @@ TEST_P(NodeTest, SlowEntriesAreLeftToWorkers) {
 }
 
 // All writes are applied in the order of the log.
-TEST_P(NodeTest, UrgentWriteIsLoggedBeforeOthersThatTheApplierCannotTakeYet) {
+TEST_P(NodeTest, UrgentWriteOvertakesThrottledWrites) {
   const auto node = MakeNode(&machine_);
   node->SetScheduler([](bool) {});  // the applier is busy
   ASSERT_TRUE(node->Start().ok());
@@ -429,7 +429,7 @@ TEST_P(NodeTest, RetriesFailedCheckpointAndRefusesWritesWhileLogIsFull) {
   node->Stop();
 }
 
-TEST_P(NodeTest, WritesAdvanceWithSlowCheckpointUrgentOnesFirst) {
+TEST_P(NodeTest, SlowCheckpointPacesWritesByPriority) {
   log_max_bytes_ = 40'000;  // The checkpoint's headroom is half of this.
   const auto node = MakeNode(&machine_);
   ASSERT_TRUE(node->Start().ok());

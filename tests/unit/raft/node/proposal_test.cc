@@ -60,7 +60,7 @@ TEST_F(ProposalQueueTest, StrictTakesHigherLevelsFirst) {
   EXPECT_TRUE(queue_.empty());
 }
 
-TEST_F(ProposalQueueTest, LowerPrioritiesWaitWhileThereIsNoRoomForThem) {
+TEST_F(ProposalQueueTest, ThrottlesLowerPriorities) {
   constexpr auto kTake = ProposalQueue::Bulk::kTake;
   Push("abc", Priority::kNormal, 10);
   EXPECT_EQ(Take(100, kTake, 0), "abc") << "none has been higher";
@@ -107,7 +107,7 @@ TEST_F(ProposalQueueTest, SkippedLargeProposalStartsNextEntry) {
   EXPECT_TRUE(queue_.empty()) << entries;
 }
 
-TEST_F(ProposalQueueTest, BulkGivesWayButIsNotStarved) {
+TEST_F(ProposalQueueTest, BulkYieldsButIsNotStarved) {
   for (const char name : std::string("BCDEF")) {
     EXPECT_TRUE(queue_.Push(&proposals_.emplace_back(name, Priority::kHigh, 40, /*bulk=*/true)));
   }

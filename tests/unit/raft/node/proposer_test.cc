@@ -64,7 +64,7 @@ class ProposerTest : public ::testing::Test, public Peers {
   raft::Names machine_{kSelf};
   EntryClock entry_clock_{&clock_, {}};
   AppliedState applied_;
-  Checkpointer checkpoints_{options_, &machine_, &clock_};
+  CheckpointScheduler checkpoints_{options_, &machine_, &clock_};
   LogWriter writer_{options_, &log_, &clock_};
   Proposer proposer_{options_,
                      {.machine = &machine_,
@@ -78,7 +78,7 @@ class ProposerTest : public ::testing::Test, public Peers {
   std::vector<std::string> forwarded_;
 };
 
-TEST_F(ProposerTest, LateRefusalOfFormerLeaderWaitsForNoTick) {
+TEST_F(ProposerTest, RetriesAtOnceAfterLateRefusalOfFormerLeader) {
   raft::Write write("refused");
   proposer_.Propose(&write);
   BatchIfWanted();
@@ -91,7 +91,7 @@ TEST_F(ProposerTest, LateRefusalOfFormerLeaderWaitsForNoTick) {
   EXPECT_EQ(forwarded_.size(), 2U);
 }
 
-TEST_F(ProposerTest, FullWindowAfterReconnectIsNoMissingLeader) {
+TEST_F(ProposerTest, FullWindowAfterReconnectDoesNotTimeOut) {
   raft::Write open("open");
   proposer_.Propose(&open);
   BatchIfWanted();

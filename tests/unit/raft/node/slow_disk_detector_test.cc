@@ -1,6 +1,6 @@
-#include "raft/node/slow_disk_detector.h"
-
 #include <gtest/gtest.h>
+
+#include "raft/node/handover.h"
 
 namespace kiwi::raft {
 namespace {

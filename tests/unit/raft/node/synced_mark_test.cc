@@ -1,11 +1,11 @@
-#include "raft/node/synced_mark.h"
-
 #include <gtest/gtest.h>
+
+#include "raft/node/log_writer.h"
 
 namespace kiwi::raft {
 namespace {
 
-TEST(SyncedMarkTest, SyncedWriteCoversAllBeforeIt) {
+TEST(SyncedMarkTest, SyncedWriteCoversEarlierWrites) {
   SyncedMark mark;
   mark.Written(5, false);
   EXPECT_EQ(mark.index(), 0u);
@@ -16,7 +16,7 @@ TEST(SyncedMarkTest, SyncedWriteCoversAllBeforeIt) {
   EXPECT_EQ(mark.index(), 9u);
 }
 
-TEST(SyncedMarkTest, SyncCoversOnlyWhatWasWrittenBefore) {
+TEST(SyncedMarkTest, SyncCoversOnlyEarlierWrites) {
   SyncedMark mark;
   mark.Written(5, false);
   mark.SyncBegins();

@@ -225,7 +225,7 @@ TEST_F(SnapshotTransferTest, ChangesRateDuringTransfer) {
   WaitUntil([&] { return leader->host.reports(2, true) == 1; }, "all, at once");
 }
 
-TEST_F(SnapshotTransferTest, PausesWhileSocketIsBehind) {
+TEST_F(SnapshotTransferTest, PausesWhileSocketIsBacklogged) {
   auto leader = Node(1);
   auto peer = Node(2);
   leader->wire.unsent = 2 << 20;

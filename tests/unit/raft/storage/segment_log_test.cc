@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "raft/storage/open_log.h"
-#include "raft/storage/segment_replay.h"
+#include "raft/storage/segment_recovery.h"
 #include "storage/fs/fault_injection_fs.h"
 #include "storage/fs/sectors.h"
 #include "testing/damage.h"
@@ -238,7 +238,7 @@ TEST_F(SegmentLogTest, FindsLossOfAnySegment) {
   }
 }
 
-TEST_F(SegmentLogTest, RenewReplacesWhatVerifyFinds) {
+TEST_F(SegmentLogTest, RenewRepairsDamageFoundByVerify) {
   const auto unpaced = [](uint64_t) { return Status(); };
   for (const auto lose : kLosses) {
     const auto log = Open();
@@ -271,7 +271,7 @@ TEST_F(SegmentLogTest, SyncsOncePerWrite) {
   fault_fs.Crash();
 }
 
-TEST_F(SegmentLogTest, UsesCompactedSegmentsAgain) {
+TEST_F(SegmentLogTest, ReusesCompactedSegments) {
   const auto log = Open();
   uint64_t bytes = 0;
   for (LogIndex i = 1; i <= 1000; ++i) {

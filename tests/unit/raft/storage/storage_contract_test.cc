@@ -232,7 +232,7 @@ TEST_P(StorageContract, ReadsReturnAtLeastOneEntryWithinByteLimit) {
   EXPECT_EQ(Read(4, 2), "");
 }
 
-TEST_P(StorageContract, ReadsOutsideLogTellWhichEnd) {
+TEST_P(StorageContract, ReadsOutsideLogAreCompactedOrUnavailable) {
   ASSERT_TRUE(log().Append(Range(1, 9, 1)).ok());
   ASSERT_TRUE(log().CreateSnapshot(Snap(5, 1)).ok());
   ASSERT_TRUE(log().Compact(4).ok());

@@ -83,7 +83,7 @@ TEST_F(CallsTest, CallerNeedsTheSecret) {
   EXPECT_FALSE(outcome.sent);
 }
 
-TEST_F(CallsTest, PartitionThatEitherMemberKnowsCutsTheirCalls) {
+TEST_F(CallsTest, PartitionOnEitherSideCutsCalls) {
   node_.Start();
   TestNode member(2);
   member.Start();

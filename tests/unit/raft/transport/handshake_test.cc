@@ -165,7 +165,7 @@ TEST(Members, CopyOfADiskIsRefusedWhileTheOriginalRuns) {
   EXPECT_TRUE(Eventually([&] { return copy.Up(1); })) << "now it is a member that has moved";
 }
 
-TEST(Members, AreKnownByTheirLogs) {
+TEST(Members, AreIdentifiedByIncarnation) {
   TestNode a(1, [](TransportOptions& o) { o.incarnation = 11; });
   TestNode b(2, [](TransportOptions& o) { o.incarnation = 22; });
   a.Start();

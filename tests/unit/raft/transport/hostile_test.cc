@@ -1,7 +1,7 @@
 // Tests impostors and malformed input: only the offending connection is closed.
 #include "base/clock.h"
 #include "base/coding.h"
-#include "raft/core/codec.h"
+#include "raft/core/message.h"
 #include "unit/raft/transport/transport_test_util.h"
 
 namespace kiwi::raft {

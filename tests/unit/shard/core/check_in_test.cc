@@ -60,7 +60,7 @@ TEST_F(CheckInTest, ShardThatLacksAMigrationIsBehind) {
   EXPECT_EQ(Judge(Of(older[2]), Of(one_)).state, State::kServing);
 }
 
-TEST_F(CheckInTest, OnlyUsersThatAShardHasHadMakeItBehind) {
+TEST_F(CheckInTest, ShardIsBehindOnlyForUsersVersionItOnceHad) {
   Standing newer = Of(two_);
   newer.shard.users_version = 5;
   EXPECT_EQ(Judge(Of(one_), newer).state, State::kBehind);
@@ -116,7 +116,7 @@ TEST_F(CheckInTest, FirstShardIsRecoveredOnlyIfAllOthersAnswerOrAreLost) {
   EXPECT_FALSE(PlanGeneration(Recovered(3), answering, {}, {}).ok());
 }
 
-TEST_F(CheckInTest, RecoveredSourceEndsItsExportAsTheOthersKnowIt) {
+TEST_F(CheckInTest, RecoveredSourceTakesExportOutcomeFromOthers) {
   MakeReady();
   const ShardState frozen = one_;
   for (const Phase outcome : {Phase::kAborting, Phase::kCommitted}) {
@@ -174,7 +174,7 @@ TEST_F(CheckInTest, FirstShardDecidesBetweenEqualEpochs) {
   EXPECT_FALSE(three.owned.Contains(0) || three.HasForgotten(one_.directory.slots));
 }
 
-TEST_F(CheckInTest, EpochsOfARecoveredShardOutrankThoseThatItHasLost) {
+TEST_F(CheckInTest, RecoveredShardsEpochsOutrankLostOnes) {
   const uint64_t lost = one_.directory.slots.HighestEpoch() + 1;
   BeginGeneration(one_, *PlanGeneration(Recovered(1), shards_, {}, {}));
   MakeReady();

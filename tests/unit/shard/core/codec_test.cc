@@ -34,7 +34,7 @@ NewerSample FullSample() { return {-5, std::string("a\0b", 3), {{1, 2}, {7, 7}},
 
 TEST(Codec, RoundTrips) { EXPECT_TRUE(Decode<NewerSample>(Encode(FullSample())) == FullSample()); }
 
-TEST(Codec, BuildsOfDifferentAgesUnderstandEachOther) {
+TEST(Codec, OlderAndNewerBuildsInteroperate) {
   EXPECT_EQ(Decode<OlderSample>(Encode(FullSample())).value().text, FullSample().text);
   const NewerSample newer = Decode<NewerSample>(Encode(OlderSample{3, {}})).value();
   EXPECT_EQ(newer.number, 3);

@@ -51,7 +51,7 @@ TEST_F(DirectoryChangeTest, NumbersAreUnique) {
   EXPECT_THAT(Try(two_, ReserveShardId{.shard = 4}), Says("only shard 1"));
 }
 
-TEST_F(DirectoryChangeTest, UpdateKeepsTheMarkAndListsNothing) {
+TEST_F(DirectoryChangeTest, UpdateKeepsDrainingFlagAndAddsNoShard) {
   EXPECT_EQ(Try(one_, DrainShard{.shard = 2, .draining = true}), "Ok");
   EXPECT_EQ(Try(one_, Unlist(3)), "Ok");
   const Directory before = one_.directory;
@@ -61,7 +61,7 @@ TEST_F(DirectoryChangeTest, UpdateKeepsTheMarkAndListsNothing) {
   EXPECT_THAT(Try(one_, DrainShard{.shard = 1, .draining = true}), Says("no other shard"));
 }
 
-TEST_F(DirectoryChangeTest, NewerCopyNeverTakesEpochsBack) {
+TEST_F(DirectoryChangeTest, NewerCopyNeverLowersEpochs) {
   HandOver(one_, two_, {0, 99});
   HandOver(two_, three_, {0, 9});
   EXPECT_EQ(Try(one_, SwitchBalancer{.balancing = false}), "Ok");
@@ -71,7 +71,7 @@ TEST_F(DirectoryChangeTest, NewerCopyNeverTakesEpochsBack) {
   EXPECT_EQ(three_.directory.slots.SlotsOf(2).ToString(), "10-99");
 }
 
-TEST_F(DirectoryChangeTest, ShardWithSlotsOrImportsStays) {
+TEST_F(DirectoryChangeTest, ShardWithSlotsOrImportsCannotBeRemoved) {
   HandOver(one_, two_, {0, 99});
   Tell(three_, one_);
   three_.imports = {Moving(2, 3, Phase::kReady)};

@@ -34,7 +34,7 @@ class MigrationTest : public ::testing::Test {
   ShardState& target_ = shards_[1];
 };
 
-TEST_F(MigrationTest, AFullQueueTakesMigrationsAgainOnceTheyHaveEnded) {
+TEST_F(MigrationTest, FullQueueAcceptsMigrationsAfterOthersEnd) {
   uint16_t slot = 0;
   while (Enqueue(slot).ok()) ++slot;
   EXPECT_EQ(slot, 1024);
@@ -42,7 +42,7 @@ TEST_F(MigrationTest, AFullQueueTakesMigrationsAgainOnceTheyHaveEnded) {
   EXPECT_EQ(Enqueue(slot).message(), "");
 }
 
-TEST_F(MigrationTest, ATargetWaitsForAnOvertakenChunkButNotForALostOne) {
+TEST_F(MigrationTest, TargetWaitsForReorderedChunkButNotLostOne) {
   ASSERT_TRUE(Enqueue(0).ok());
   Take({StepKind::kStart, StepKind::kBegin});
   Step second{StepKind::kChunk, source_.exports.back()};
@@ -52,7 +52,7 @@ TEST_F(MigrationTest, ATargetWaitsForAnOvertakenChunkButNotForALostOne) {
   EXPECT_EQ(ApplyStep(target_, second, kMoment).code(), StatusCode::kInvalidArgument);
 }
 
-TEST_F(MigrationTest, ATargetThatHasForgottenTheOutcomeIsToldAgain) {
+TEST_F(MigrationTest, OutcomeIsResentToTargetThatLostIt) {
   for (const bool commits : {false, true}) {
     ASSERT_TRUE(Enqueue(0).ok());
     Take({StepKind::kStart, StepKind::kBegin, StepKind::kFreeze, StepKind::kReady});
@@ -64,7 +64,7 @@ TEST_F(MigrationTest, ATargetThatHasForgottenTheOutcomeIsToldAgain) {
   }
 }
 
-TEST_F(MigrationTest, AnInquiryIsNotAnsweredForAnotherMigrationWithItsNumber) {
+TEST_F(MigrationTest, InquiryIgnoresOtherMigrationWithSameNumber) {
   const ShardState older = source_;
   ASSERT_TRUE(Enqueue(0).ok());
   Take({StepKind::kStart, StepKind::kBegin, StepKind::kFreeze, StepKind::kReady});

@@ -1,5 +1,3 @@
-#include "shard/core/report_exchange.h"
-
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -13,6 +11,7 @@
 #include <vector>
 
 #include "base/fields.h"
+#include "shard/core/report.h"
 #include "unit/shard/core/directory_test_util.h"
 
 namespace kiwi::shard {
@@ -160,7 +159,7 @@ TEST(ReportExchange, AnnouncementNamesTheLeaderAtOnce) {
   EXPECT_EQ(world.Seen(3, 2).leader, 3U);
 }
 
-TEST(ReportExchange, ShardThatHasNotCheckedInIsNotBelieved) {
+TEST(ReportExchange, IgnoresShardThatHasNotCheckedIn) {
   ReportWorld world(3);
   world.Clone(2).leader = 3;
   world.Run(kLeaderSilenceMs);

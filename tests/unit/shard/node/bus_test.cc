@@ -112,7 +112,7 @@ TEST_F(BusTest, PassesOnTheErrorOfAHandler) {
   EXPECT_EQ(result.get().status().ToString(), Status(StatusCode::kNoSpace, "full").ToString());
 }
 
-TEST_F(BusTest, RefusesOtherClustersAndBlankNodeIsOnlyASpare) {
+TEST_F(BusTest, RefusesOtherClustersAndBlankNodeServesOnlySpareState) {
   b_.self.Join(kTestCluster + 1, 1);
   ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kConfig, "another cluster");
   b_.self.Join(0, 1);
@@ -120,7 +120,7 @@ TEST_F(BusTest, RefusesOtherClustersAndBlankNodeIsOnlyASpare) {
   EXPECT_EQ(Shown(Call(Method::kSpareState, "spare").get()), "spare");
 }
 
-TEST_F(BusTest, OlderGenerationLearnsOfItsSuccessorAsCallerAndAsCallee) {
+TEST_F(BusTest, OldGenerationLearnsOfSuccessorInBothDirections) {
   b_.self.Join(kTestCluster, 2, {{.id = 1, .generation = 7}});
   ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kConfig, "later recovery");
   EXPECT_EQ(a_.bus.TakeSuccessor(), 7U);
@@ -147,7 +147,7 @@ TEST_F(BusTest, NodeWithoutABusRefuses) {
                    "takes no calls");
 }
 
-TEST_F(BusTest, TimeoutLeavesTheResultOpen) {
+TEST_F(BusTest, TimeoutLeavesOutcomeUnknown) {
   ASSERT_TRUE(Call(kEcho, "").get().ok());
   const Tried tried = TryOnce(a_, b_.address(), kHeld, /*timeout_ms=*/20);
   EXPECT_EQ(tried.result.status().code(), StatusCode::kNetwork);
@@ -178,7 +178,7 @@ TEST_F(BusTest, IsolationCutsCallsBothWays) {
   EXPECT_TRUE(Call(kEcho, "").get().ok());
 }
 
-TEST(Bus, NodeCallsItselfAndRepliesAfterItsEnd) {
+TEST(Bus, NodeCallsItselfAndMayReplyAfterStop) {
   const Address announced = {"kiwi.invalid", 7};
   Bus::Reply late;
   std::future<Result<std::string>> open;

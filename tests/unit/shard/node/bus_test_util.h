@@ -12,8 +12,6 @@
 
 #include "base/mutex.h"
 #include "shard/node/bus.h"
-#include "shard/node/router.h"
-#include "shard/node/self.h"
 #include "testing/manual_clock.h"
 #include "unit/raft/transport/transport_test_util.h"
 

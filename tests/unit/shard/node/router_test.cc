@@ -1,10 +1,9 @@
-#include "shard/node/router.h"
-
 #include <atomic>
 #include <future>
 #include <string>
 #include <vector>
 
+#include "shard/node/bus.h"
 #include "unit/shard/node/bus_test_util.h"
 
 namespace kiwi::shard {

@@ -10,7 +10,7 @@
 
 #include "base/fields.h"
 #include "shard/core/directory_change.h"
-#include "shard/core/report_exchange.h"
+#include "shard/core/report.h"
 #include "shard/core/state.h"
 #include "unit/shard/plan/world.h"
 

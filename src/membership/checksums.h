@@ -1,0 +1,96 @@
+// Detects diverged data (docs/decisions/052-divergence-checks.md). Members exchange running
+// checksums of their writes, and each node compares its own with the majority's.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <optional>
+#include <string_view>
+#include <tuple>
+#include <vector>
+
+#include "base/mutex.h"
+#include "keyspace/write_checksum.h"
+#include "raft/core/types.h"
+#include "raft/transport/transport.h"
+
+namespace kiwi::membership {
+
+// Sent by each member to all others a few times a second.
+struct ChecksumReport {
+  bool diverged = false;                          // The sender knows that its data are wrong.
+  std::vector<keyspace::ChecksumSample> samples;  // at least one; oldest first
+
+  bool Valid() const {
+    return !samples.empty() && samples.size() <= keyspace::WriteChecksum::kSamplesMax;
+  }
+  static auto Fields(auto& r) { return std::tie(r.diverged, r.samples); }
+};
+
+// Does no I/O, reads no clock, and is not thread-safe.
+class ChecksumJudge {
+ public:
+  // A silent member's report is ignored after this time.
+  static constexpr int64_t kReportLifeMs = 5000;
+  // A difference without a majority counts as a dispute after this time.
+  static constexpr int64_t kDisputeAfterMs = 2000;
+
+  enum class Outcome : uint8_t {
+    kAgreed,    // This node agrees with a majority of the voters, or knows no lasting difference.
+    kDiverged,  // A majority of the voters agrees on another value.
+    kDisputed,  // Voters differ, and no majority agrees.
+  };
+  struct Verdict {
+    Outcome outcome = Outcome::kAgreed;
+    raft::LogIndex index = 0;  // first differing sample, unless kAgreed
+  };
+
+  explicit ChecksumJudge(raft::NodeId self) : self_(self) {}
+
+  // Replaces the member's last report. All times are monotonic.
+  void OnReport(raft::NodeId from, ChecksumReport report, int64_t now_ms);
+  // Compares this node's samples, oldest first, with the reports. Call several times a second.
+  Verdict Judge(const std::vector<keyspace::ChecksumSample>& own,
+                const std::vector<raft::NodeId>& voters, int64_t now_ms);
+  // Returns true if a member has restarted its checksum at another index, so that no values can be compared.
+  bool NeedsRestart(const keyspace::ChecksumSample& latest, int64_t now_ms) const;
+  // Returns true if the member has reported recently, and has not diverged.
+  bool IsWitness(raft::NodeId member, int64_t now_ms) const;
+
+ private:
+  struct Received {
+    ChecksumReport report;
+    int64_t at_ms = 0;
+  };
+
+  // Returns the number of voters for each value at the entry of `own`.
+  std::map<uint64_t, size_t> CountVotes(const keyspace::ChecksumSample& own,
+                                        const std::vector<raft::NodeId>& voters,
+                                        int64_t now_ms) const;
+
+  const raft::NodeId self_;
+  std::map<raft::NodeId, Received> reports_;
+  std::optional<int64_t> differing_since_ms_;
+};
+
+// Sends this node's checksums to the other members, and keeps their reports until they are judged.
+// Thread-safe. No method waits.
+class ChecksumExchange {
+ public:
+  // The transport must outlive every call.
+  explicit ChecksumExchange(raft::Transport* transport) : transport_(transport) {}
+
+  // Members that cannot be reached miss the report.
+  void Broadcast(const ChecksumReport& report);
+  // Ignores a malformed report.
+  void OnMessage(raft::NodeId from, std::string_view payload) KIWI_EXCLUDES(mu_);
+  // Returns the last report of each member that has sent one since the last call.
+  std::map<raft::NodeId, ChecksumReport> TakeReports() KIWI_EXCLUDES(mu_);
+
+ private:
+  raft::Transport* const transport_;
+  Mutex mu_;
+  std::map<raft::NodeId, ChecksumReport> reports_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::membership

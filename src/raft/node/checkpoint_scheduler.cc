@@ -1,0 +1,239 @@
+#include "raft/node/checkpoint_scheduler.h"
+
+#include <algorithm>
+#include <chrono>
+#include <utility>
+
+#include "base/log.h"
+#include "base/thread.h"
+
+namespace kiwi::raft {
+
+// --- CheckpointPacer ---
+
+void CheckpointPacer::Update(uint64_t saved_bytes, uint64_t log_bytes) {
+  saved_bytes_ = saved_bytes;
+  log_bytes_ = log_bytes;
+  // The previous checkpoint's compaction may run after this checkpoint has begun.
+  log_bytes_begin_ = std::min(log_bytes_begin_, log_bytes);
+}
+
+int64_t CheckpointPacer::PauseNs(uint64_t bytes_per_second, int64_t now_ns) const {
+  const auto growth = static_cast<double>(log_bytes_ - log_bytes_begin_);
+  if (bytes_per_second == 0 || growth >= progress() * headroom() / 4) return 0;
+  const double due_s = static_cast<double>(saved_bytes_) / static_cast<double>(bytes_per_second);
+  const double pause_ns = due_s * 1e9 - static_cast<double>(now_ns - begin_ns_);
+  return static_cast<int64_t>(std::clamp(pause_ns, 0.0, 1e18));
+}
+
+uint64_t CheckpointPacer::LogBytesAllowed() const {
+  return log_bytes_begin_ + static_cast<uint64_t>(headroom() * (1 + progress()) / 2);
+}
+
+double CheckpointPacer::progress() const {
+  if (saved_bytes_ >= state_bytes_) return 1;
+  return static_cast<double>(saved_bytes_) / static_cast<double>(state_bytes_);
+}
+
+// The growth during this checkpoint stays in the log, so half of the capacity is left for the next one.
+double CheckpointPacer::headroom() const {
+  const uint64_t free_bytes = log_bytes_max_ - std::min(log_bytes_begin_, log_bytes_max_);
+  return static_cast<double>(std::min(free_bytes, log_bytes_max_ / 2));
+}
+
+// --- CheckpointScheduler ---
+
+namespace {
+
+// After a failed checkpoint, the next one waits this many times its duration.
+constexpr int64_t kBackoffFactor = 10;
+// The log may hold this many times the bytes that make a checkpoint due, however small log_max_bytes is.
+constexpr uint64_t kLogPerCheckpoint = 4;
+constexpr auto kAwaitTimeout = std::chrono::milliseconds(100);
+
+// A checkpoint aborted by a shutdown or an incoming snapshot does not indicate a disk failure.
+bool IsFailure(const Status& status) {
+  return !status.ok() && status.code() != StatusCode::kAborted;
+}
+
+}  // namespace
+
+Status CheckpointScheduler::Start(Callbacks callbacks) {
+  callbacks_ = std::move(callbacks);
+  return StartThread("kiwi-checkpoint", &thread_, [this] { Thread(); });
+}
+
+void CheckpointScheduler::Stop() {
+  if (stopping_.exchange(true) || !thread_.joinable()) return;
+  // The log still holds everything that the checkpoint would contain.
+  machine_->CancelCheckpoint();
+  {
+    MutexLock lock(mu_);
+    changed_.NotifyAll();
+  }
+  thread_.join();
+}
+
+void CheckpointScheduler::SetPolicy(const CheckpointPolicy& policy) {
+  MutexLock lock(mu_);
+  policy_ = policy;
+  due_bytes_ = 0;
+  UpdateThresholds();
+  // The log may retain old entries for a peer, which only another checkpoint releases.
+  if (log_crowded()) requested_ = true;
+}
+
+// A checkpoint writes the whole state, so the log must first grow by a share of its size. The threshold depends on
+// the node's id, so that members write their checkpoints at different times.
+void CheckpointScheduler::UpdateThresholds() {
+  uint64_t due =
+      std::max(policy_.growth_bytes, machine_->StateBytes() / 100 * policy_.growth_percent);
+  due = std::min(due, kUnlimited / (2 * kLogPerCheckpoint));
+  due += due / 16 * (options_.core.id % 4);
+  // Lower the limit one checkpoint after the state shrinks, or the log would suddenly be full.
+  log_bytes_max_.store(
+      std::max(policy_.log_max_bytes, kLogPerCheckpoint * std::max(due, due_bytes_)));
+  due_bytes_ = due;
+}
+
+bool CheckpointScheduler::LogHasGrown(const Growth& growth) {
+  if (policy_.entries != 0 && growth.entries >= policy_.entries) return true;
+  if (growth.bytes >= due_bytes_) UpdateThresholds();
+  return growth.bytes >= due_bytes_;
+}
+
+bool CheckpointScheduler::Due(const Growth& growth, LogIndex applied) {
+  MutexLock lock(mu_);
+  if (begun_ != done_) return false;
+  const bool grown = LogHasGrown(growth);
+  if (requested_) return true;
+  // The last checkpoint may have begun too early to shorten a crowded log enough.
+  const bool crowded = (log_crowded() || disk_full()) && applied > index_;
+  // Wait for a large value to arrive completely, or two checkpoints would write its first part.
+  const bool worth_it = log_bytes_.load() > log_bytes_max() / 2 || !machine_->Receiving();
+  return (crowded || (grown && worth_it)) &&
+         retry_ns_ == 0;  // After a failure, RetryFailed decides.
+}
+
+bool CheckpointScheduler::Begin(const SnapshotMeta& meta, MayBlock may_block) {
+  if (may_block == MayBlock::kNo) {
+    // The lock makes a concurrent Request return the right number, whether this checkpoint begins or not.
+    MutexLock lock(mu_);
+    if (!machine_->BeginCheckpoint(meta, may_block)) return false;
+    Count();
+  } else {
+    {
+      MutexLock lock(mu_);
+      Count();
+    }
+    machine_->BeginCheckpoint(meta, may_block);
+  }
+  MutexLock lock(mu_);
+  frozen_ = meta;
+  changed_.NotifyAll();
+  return true;
+}
+
+void CheckpointScheduler::Count() {
+  requested_ = false;
+  ++begun_;
+}
+
+uint64_t CheckpointScheduler::Request() {
+  MutexLock lock(mu_);
+  requested_ = true;
+  return begun_ + 1;
+}
+
+void CheckpointScheduler::RetryFailed() {
+  MutexLock lock(mu_);
+  if (retry_ns_ == 0 || clock_->MonotonicNs() < retry_ns_) return;
+  retry_ns_ = 0;
+  requested_ = true;
+}
+
+std::optional<Status> CheckpointScheduler::Await(uint64_t number,
+                                                 const std::atomic<bool>& given_up) {
+  MutexLock lock(mu_);
+  if (done_ >= number) return status_;
+  if (stopping_ || given_up) return Status(StatusCode::kAborted, "the server is shutting down");
+  changed_.WaitFor(mu_, kAwaitTimeout);
+  return std::nullopt;
+}
+
+CheckpointScheduler::Stats CheckpointScheduler::stats() const {
+  MutexLock lock(mu_);
+  return {.done = done_,
+          .running = begun_ != done_,
+          .ok = !IsFailure(status_),
+          .last_unix_ms = unix_ms_};
+}
+
+void CheckpointScheduler::Thread() {
+  for (;;) {
+    SnapshotMeta meta;
+    {
+      MutexLock lock(mu_);
+      while (!frozen_ && !stopping_) changed_.Wait(mu_);
+      if (!frozen_) return;
+      meta = *std::exchange(frozen_, std::nullopt);
+    }
+    callbacks_.sync_log(meta.index);
+    const int64_t start_ns = clock_->MonotonicNs();
+    Status status = RunPaced(meta.index);
+    if (status.ok()) status = callbacks_.written(meta);
+    if (IsFailure(status) && !stopping_) {
+      KIWI_LOG(kError,
+               "cannot write a checkpoint, the Raft log keeps growing until one succeeds index={} "
+               "error=\"{}\"",
+               meta.index, status.ToString());
+    }
+    failed_.store(IsFailure(status));
+    Done(meta.index, status, clock_->MonotonicNs() - start_ns);
+    // A full log takes no writes, so nothing else would make the applier call Due again.
+    if (status.ok() && log_full()) callbacks_.schedule_apply();
+  }
+}
+
+Status CheckpointScheduler::RunPaced(LogIndex index) {
+  CheckpointPacer pacer(machine_->StateBytes(), log_bytes_.load(), log_bytes_max(),
+                        clock_->MonotonicNs());
+  bool slowed_writes = false;
+  const Status status = machine_->RunCheckpoint([&](uint64_t saved_bytes) {
+    pacer.Update(saved_bytes, log_bytes_.load());
+    if (AllowLogBytes(pacer.LogBytesAllowed())) slowed_writes = true;
+    MutexLock lock(mu_);
+    // Bulk proposals wait while the log is crowded.
+    return log_crowded() ? 0 : pacer.PauseNs(policy_.bytes_per_second, clock_->MonotonicNs());
+  });
+  AllowLogBytes(kUnlimited);
+  if (slowed_writes) {
+    KIWI_LOG(kWarn, "writes were slowed down because the checkpoint could not keep up index={}",
+             index);
+  }
+  return status;
+}
+
+// Returns true if writers had reached the previous limit.
+bool CheckpointScheduler::AllowLogBytes(uint64_t bytes) {
+  const uint64_t previous = log_bytes_allowed_.exchange(bytes);
+  if (log_bytes_.load() < previous) return false;
+  callbacks_.resume_writes();
+  return true;
+}
+
+void CheckpointScheduler::Done(LogIndex index, const Status& status, int64_t duration_ns) {
+  MutexLock lock(mu_);
+  status_ = status;
+  const int64_t backoff_ns =
+      std::max(options_.checkpoint_retry_ms * 1'000'000, kBackoffFactor * duration_ns);
+  retry_ns_ = IsFailure(status) ? clock_->MonotonicNs() + backoff_ns : 0;
+  if (status.ok()) {
+    index_ = index;
+    unix_ms_ = clock_->WallMs();
+  }
+  ++done_;
+  changed_.NotifyAll();
+}
+
+}  // namespace kiwi::raft
