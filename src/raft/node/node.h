@@ -3,7 +3,7 @@
 //   RaftDriver        owns the core, passes it ticks and messages, and distributes its Readys
 //   Proposer          batches or forwards proposals, and settles them with the ProposalTracker
 //   LogPersister      writes, compacts and recovers the log
-//   ApplyScheduler    applies committed entries, and begins the checkpoints that the CheckpointScheduler writes
+//   ApplyScheduler    applies committed entries, and begins checkpoints (CheckpointScheduler)
 //   ReadIndexTracker  decides when reads are linearizable
 //   ReplicaProgress   counts the members that have a write
 //   PoisonResolver    gets the cluster past a record that no node can apply

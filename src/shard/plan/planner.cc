@@ -112,7 +112,7 @@ void History::Note(const Action& action, bool ok, int64_t now_ms) {
   }
 }
 
-// It is not known which side has caused a failure, so both back off.
+// Either side may have caused a failure, so both back off.
 void History::EndMigration(const Action& action, bool ok, int64_t now_ms) {
   for (const ShardId id : {action.shard, action.target}) {
     shards_[id].migrations.Note(ok, now_ms);
