@@ -16,7 +16,7 @@ namespace {
 // Clients without a login may cause a burst of lines, and then one line in each interval.
 constexpr int64_t kStrangerBurst = 1000;
 constexpr int64_t kStrangerIntervalNs = 100'000'000;
-// The writer syncs the file and reports losses at this interval.
+// The interval at which the writer syncs the file and reports losses.
 constexpr int64_t kAuditSyncNs = 1'000'000'000;
 constexpr int64_t kAuditStopNs = 2'000'000'000;
 // The writer pauses between two rounds, so that callers need not wake it.
@@ -130,7 +130,7 @@ class AuditFile::Queue {
 
   const size_t bytes_max_;
 
-  // Only the writer uses these fields.
+  // Used only by the writer.
   const std::unique_ptr<LogFile> file_;
   const DescribeLoss describe_loss_;
   std::string taken_;
@@ -141,7 +141,7 @@ class AuditFile::Queue {
   CondVar changed_;
   std::string added_ KIWI_GUARDED_BY(mu_);
   AuditStats stats_ KIWI_GUARDED_BY(mu_);
-  // At this time, a full burst is allowed again.
+  // The time from which a full burst is allowed again.
   int64_t strangers_paid_ns_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t stop_by_ns_ KIWI_GUARDED_BY(mu_) = 0;
   bool ended_ KIWI_GUARDED_BY(mu_) = false;

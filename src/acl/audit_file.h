@@ -18,15 +18,15 @@ struct AuditStats {
   uint64_t written_lines = 0;
   uint64_t queued_bytes = 0;
   uint64_t write_errors = 0;
-  uint64_t lost_by_overflow = 0;  // This many lines did not fit into the queue.
-  uint64_t lost_by_rate = 0;      // This many lines of class kStranger exceeded the rate.
+  uint64_t lost_by_overflow = 0;  // Lines that did not fit into the queue.
+  uint64_t lost_by_rate = 0;      // Lines of class kStranger that exceeded the rate.
 };
 
-// Says who can cause a line. A flood of one class cannot displace the classes before it.
+// Who can cause a line. A flood of one class cannot displace the classes before it.
 enum class AuditClass : uint8_t {
-  kAction,    // The line records a permitted command. It may use the whole queue.
-  kAccess,    // The line records a user's login or denial. It may use half of the queue.
-  kStranger,  // Anyone can cause the line. It may use a quarter of the queue, at a limited rate.
+  kAction,    // A permitted command. May use the whole queue.
+  kAccess,    // A user's login or denial. May use half of the queue.
+  kStranger,  // Caused without a login. May use a quarter of the queue, at a limited rate.
 };
 
 // The class is thread-safe.

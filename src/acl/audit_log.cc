@@ -14,15 +14,16 @@ namespace {
 using AuditLine = nlohmann::ordered_json;
 
 constexpr size_t kAuditKeysMax = 16;
-// The names of all options fit in here, and a line still fits into the smallest queue.
+// Large enough for the names of all options, and small enough for a line to fit into the smallest
+// queue.
 constexpr size_t kAuditNamesBytesMax = 16 << 10;
 constexpr size_t kAuditNameBytesMax = 256;
 
-// These arguments name what a command acts on. All other arguments may be values or secrets.
+// The arguments that name what a command acts on. All other arguments may be values or secrets.
 struct NamingArgs {
   std::string_view command;
   size_t first;
-  size_t step = 0;  // If it is 0, there is only one such argument.
+  size_t step = 0;  // 0 if there is only one such argument.
 };
 constexpr NamingArgs kNamingArgs[] = {
     {"acl|deluser", 2, 1},    {"acl|getuser", 2},

@@ -18,18 +18,18 @@
 namespace kiwi::acl {
 
 struct AuditOptions {
-  std::string file;         // If it is empty, the audit log is off.
-  uint32_t categories = 0;  // The commands of these ACL categories are recorded.
-  bool keys = true;         // Lines name keys and channels.
+  std::string file;         // Empty if the audit log is off.
+  uint32_t categories = 0;  // The ACL categories whose commands are recorded.
+  bool keys = true;         // Whether lines name keys and channels.
   size_t queue_bytes = 0;
   uint64_t node_id = 0;
 };
 
-// Names a client. The views must stay valid during the call that receives the struct.
+// The client that a line names. The views must stay valid during the call that receives them.
 struct AuditClient {
   uint64_t id = 0;
   std::string_view address;
-  std::optional<std::string_view> user;  // A client that has not logged in has none.
+  std::optional<std::string_view> user;  // Absent before a login.
   bool sentinel_port = false;
 };
 
@@ -44,20 +44,20 @@ enum class AuditResult : uint8_t {
   kUnknown,  // The write may or may not take effect.
 };
 
-// Holds all that is recorded of one call, in a bounded size. The texts are escaped.
+// The recorded facts of one call, bounded in size. The texts are escaped.
 struct AuditCall {
   const commands::Command* command = nullptr;
   AuditResult result = AuditResult::kOk;
-  std::string error;  // This is only the error's code.
+  std::string error;  // Only the error's code.
   DeniedKind denied = DeniedKind::kNothing;
   size_t key_count = 0;
   std::vector<std::string> keys;
   size_t name_count = 0;
-  std::vector<std::string> names;  // The call acts on these users, options, nodes or channels.
+  std::vector<std::string> names;  // The users, options, nodes or channels that the call acts on.
   int db = 0;
-  std::string_view context;  // This is "multi", "script", "once" or empty.
-  uint64_t log_index = 0;    // It is 0 if the call has not written to the log.
-  uint64_t count = 1;        // The line stands for this many calls.
+  std::string_view context;  // "multi", "script", "once" or empty.
+  uint64_t log_index = 0;    // 0 if the call has not written to the log.
+  uint64_t count = 1;        // The number of calls that the line stands for.
 };
 
 // The class is thread-safe between Open and Close. Only Open and Close wait for the disk.
@@ -79,7 +79,7 @@ class AuditLog {
                                     AuditResult result, std::string_view error,
                                     const Denied& denied = {}) const;
 
-  // These methods do nothing if the log is off.
+  // The Add methods do nothing while the log is off.
   void AddCall(const AuditClient& client, const AuditCall& call);
   // `client.user` is the user that was asked for. Leave out an unknown name, which may be a password.
   void AddLogin(const AuditClient& client, bool accepted,
@@ -89,7 +89,7 @@ class AuditLog {
   void AddRevocation(const AuditClient& client);
   // Records that this leader has admitted a disk as a member.
   void AddAdmission(uint64_t member, std::string_view address);
-  // Records a request that reads, replaces or bars this node's data on the authority of the raft secret.
+  // Records a request that reads, replaces or bars this node's data, authorized by the raft secret.
   void AddRecovery(std::string_view request);
   // Records that this node has skipped a voided record.
   void AddVoid(std::string_view position, std::string_view command);

@@ -14,7 +14,7 @@ std::string_view Trimmed(std::string_view text) {
   return text;
 }
 
-// At every blank, so that two in a row make an empty word, which is a rule without effect.
+// Splits at every space. Two in a row yield an empty word, which is a rule without effect.
 std::vector<std::string_view> SplitAtBlanks(std::string_view line) {
   std::vector<std::string_view> words;
   for (;;) {
@@ -32,8 +32,8 @@ std::string Unquoted(std::string_view rule) {
   return quoted ? words.front() : std::string(rule);
 }
 
-// Applies the rules of a line. Unknown names are all told; of other errors the first, without its rule, which
-// may hold a password.
+// Applies the rules of a line, and returns the errors. It reports every unknown name, but only the
+// first other error, and omits that rule because it may hold a password.
 std::string ApplyLine(const std::vector<std::string_view>& words, const std::string& where,
                       const AclRuleContext& context, AclUserRules* user) {
   std::vector<std::string> rules;

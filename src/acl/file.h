@@ -1,4 +1,5 @@
-// ACL users as text: the lines of an aclfile, and the `user` lines of a configuration.
+// Reads and writes ACL users as text: the lines of an aclfile, and the `user` lines of a
+// configuration.
 #pragma once
 
 #include <string>
@@ -10,17 +11,18 @@
 
 namespace kiwi::acl {
 
-// Reads an aclfile: one "user <name> <rule> …" a line. A rule may stand in double quotes. Returns all
-// errors in one line, as Redis words them, or an empty string.
+// Parses an aclfile, which has one "user <name> <rule> …" per line. A rule may be in double quotes.
+// Returns all errors in one line, worded as in Redis, or an empty string.
 std::string ParseAclFile(std::string_view text, const std::string& path,
                          const AclRuleContext& context, AclUserTable* users);
 std::string FormatAclFile(const std::vector<AclUserRef>& users);
 
-// Adds the user of one definition, "<name> <rule> …", to the table; a default user that is there begins
-// anew. kInvalidArgument: the message names the rule, but no password.
+// Parses "<name> <rule> …" and adds the user to the table, replacing one of the same name. Returns
+// kInvalidArgument for a wrong rule. The message names the rule, but never a password.
 Status AddConfiguredUser(std::string_view definition, const AclRuleContext& context,
                          AclUserTable* users);
-// Returns the definition from which AddConfiguredUser makes this user. It is safe as an INI value.
+// Returns a definition that AddConfiguredUser parses back into this user. It is safe as an INI
+// value.
 std::string FormatConfiguredUser(const AclUser& user);
 
 }  // namespace kiwi::acl

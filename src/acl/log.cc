@@ -8,7 +8,7 @@ namespace {
 
 constexpr int64_t kSimilarMs = 60'000;
 constexpr size_t kComparedEntries = 10;
-// A key may have a gigabyte; nobody reads all of it here.
+// Longer keys and user names are truncated.
 constexpr size_t kObjectBytesMax = 1024;
 
 bool Similar(const AclLogEntry& a, const AclLogEntry& b) {

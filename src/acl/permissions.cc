@@ -15,7 +15,7 @@
 namespace kiwi::acl {
 namespace {
 
-// Returns the access that a pattern must grant to a command which does this to a key.
+// Returns the access that a key pattern must grant for these KeyFlag bits.
 uint8_t AccessFor(uint16_t key_flags) {
   uint8_t access = 0;
   if (key_flags & commands::kKeyAccess) access |= kReadsKeys;
@@ -90,7 +90,7 @@ const AclPermissions::CommandSet& AclPermissions::Everything() {
   return everything;
 }
 
-// A container's rules are also about its subcommands.
+// A rule for a container command also covers its subcommands.
 AclPermissions::CommandSet AclPermissions::SetOf(const commands::Command& command) {
   CommandSet set;
   set.set(static_cast<size_t>(command.id));
@@ -116,7 +116,7 @@ AclPermissions::CommandSet AclPermissions::SetOfCategory(std::string_view name) 
   return category ? sets.at(*category) : CommandSet();
 }
 
-// Names that this build does not have are left out: another version may have stored them.
+// Ignores names that this build does not know, because another version may have stored them.
 AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules) {
   Selector selector{.rules = rules};
   for (const std::string& rule : rules.commands) {
@@ -161,11 +161,11 @@ AclPermissions::AclPermissions(const AclUserRules& rules) {
 
 // --- checks ---
 
-// The keys of the command that is checked, looked for once for all selectors.
+// Finds the keys of the checked command once for all selectors.
 class AclPermissions::KeyCache {
  public:
   const std::vector<commands::KeyUse>& Of(const commands::Command& command, commands::Args args) {
-    thread_local std::vector<commands::KeyUse> uses;  // of one check at a time
+    thread_local std::vector<commands::KeyUse> uses;  // Reused by each check.
     if (!found_) {
       uses.clear();
       commands::FindKeyUses(command, args, &uses);
@@ -215,7 +215,7 @@ bool AclPermissions::AllowsDatabases(const Selector& selector, const commands::C
   if (command.spec->find_databases != nullptr) command.spec->find_databases(args, &positions);
   for (const int at : positions) {
     if (at == commands::kUnnamedKeys) return false;
-    // The command itself refuses an argument that is no number.
+    // The command itself rejects an argument that is not a number.
     int64_t named = 0;
     if (!ParseInt64(args[static_cast<size_t>(at)], &named)) continue;
     if (std::ranges::binary_search(allowed, named)) continue;
@@ -231,7 +231,7 @@ DeniedKind AclPermissions::CheckSelector(const Selector& selector, const command
   if (!AllowsDatabases(selector, command, args, db, position)) return DeniedKind::kDatabase;
   if (!AllowsCommand(selector, command, args)) return DeniedKind::kCommand;
   const bool names_keys =
-      (command.spec->key_flags & commands::kKeyNotKey) == 0;  // not shard channels
+      (command.spec->key_flags & commands::kKeyNotKey) == 0;  // Shard channels are not keys.
   if (!selector.rules.all_keys && names_keys) {
     for (const commands::KeyUse& use : keys.Of(command, args)) {
       if (AllowsKey(selector, args[static_cast<size_t>(use.position)], use.flags)) continue;

@@ -1,8 +1,8 @@
-// The permissions of an ACL user: a bitmap over the ids of all commands, patterns of keys and channels, and databases.
-// Immutable, so that any thread may use it.
+// The compiled permissions of an ACL user: a bitmap of command ids, key and channel patterns, and
+// databases. They are immutable, so any thread may use them.
 //
-// Everything that runs a command on behalf of a user asks Check: connections before a command is run or
-// queued, and EXEC again; scripts for each command that they call.
+// Every command that runs on behalf of a user passes Check: before it runs or is queued, again at
+// EXEC, and for each call of a script.
 #pragma once
 
 #include <bitset>
@@ -16,7 +16,7 @@
 
 namespace kiwi::acl {
 
-// In Redis's order: of several selectors that refuse, the highest reason counts.
+// Ordered as in Redis. If several selectors refuse a command, the highest value is reported.
 enum class DeniedKind : uint8_t {
   kNothing,
   kDatabase,
@@ -29,7 +29,7 @@ enum class DeniedKind : uint8_t {
 
 struct Denied {
   DeniedKind kind = DeniedKind::kNothing;
-  std::string object;  // the command's full name, or the key, channel or database that it names
+  std::string object;  // The command's full name, or the denied key, channel or database.
   explicit operator bool() const { return kind != DeniedKind::kNothing; }
 };
 
@@ -45,13 +45,13 @@ class AclPermissions {
  public:
   explicit AclPermissions(const AclUserRules& rules);
 
-  // Everything is allowed, now and in future versions.
+  // Returns true if everything is allowed, including the commands of future versions.
   bool unrestricted() const { return unrestricted_; }
-  // The arity is right. `db` is the database that is selected when the command runs.
+  // Checks a call, whose arity must be valid. `db` is the database that is selected when it runs.
   Denied Check(const commands::Command& command, commands::Args args, int64_t db) const;
-  // key_flags: of KeyFlag, what is to be done with the key.
+  // `key_flags` are KeyFlag bits that say what the command does with the key.
   bool AllowsKey(std::string_view key, uint16_t key_flags) const;
-  // is_pattern: of PSUBSCRIBE, which must be allowed literally.
+  // A pattern of PSUBSCRIBE (`is_pattern`) must equal an allowed pattern literally.
   bool AllowsChannel(std::string_view channel, bool is_pattern) const;
   // Returns the error text if an option may read keys that the user may not (BY and GET of SORT),
   // or empty. Unlike Check, it applies when the command runs, not when it is queued.
@@ -59,9 +59,9 @@ class AclPermissions {
 
  private:
   static constexpr size_t kCommandsMax = 1024;
-  using CommandSet = std::bitset<kCommandsMax>;  // by command id
+  using CommandSet = std::bitset<kCommandsMax>;  // Indexed by command id.
 
-  struct FirstArg {  // +select|0: a command that is allowed with this first argument only
+  struct FirstArg {  // A command that is allowed only with this first argument, as in +select|0.
     int command_id;
     std::string arg;
   };
@@ -70,7 +70,7 @@ class AclPermissions {
     CommandSet allowed;
     std::vector<FirstArg> first_args;
     bool all_commands = false;
-    bool future_commands = false;  // begins with +@all
+    bool future_commands = false;  // The rules begin with +@all.
   };
   class KeyCache;
 
@@ -85,7 +85,7 @@ class AclPermissions {
   static bool AllowsChannel(const Selector& selector, std::string_view channel, bool is_pattern);
   static bool AllowsDatabases(const Selector& selector, const commands::Command& command,
                               commands::Args args, int64_t db, int* position);
-  // position: of the argument that is refused.
+  // Sets `*position` to the index of the denied argument, if there is one.
   static DeniedKind CheckSelector(const Selector& selector, const commands::Command& command,
                                   commands::Args args, int64_t db, KeyCache& keys, int* position);
 

@@ -20,7 +20,8 @@
 namespace kiwi::acl {
 namespace {
 
-// A name that ends with a dot or a bar stands for all names that begin with it.
+// Commands and categories that only other servers have. Rules may name them, so that their ACL
+// files load. A name that ends with a dot or a bar is a prefix.
 constexpr std::string_view kForeignNames[] = {
     // Modules
     "@bloom", "@cms", "@cuckoo", "@json", "@search", "@tdigest", "@timeseries", "@topk", "_ft.",
@@ -54,7 +55,7 @@ bool IsHash(std::string_view text) {
 
 // --- command rules ---
 
-// Checks the name in a rule such as "+config|get"; `name` begins behind the sign.
+// Checks the name in a rule such as "+config|get". `name` omits the sign.
 AclError CheckCommandName(std::string_view name, bool allow) {
   const auto find = [](std::string_view full_name) -> const commands::Command* {
     const commands::Command* const command = commands::CommandTable::Get().FindByName(full_name);
@@ -80,14 +81,14 @@ AclError CheckName(std::string_view rule) {
   return CheckCommandName(rule.substr(1), rule.front() == '+');
 }
 
-// True if a rule about `later` decides about all that one about `earlier` does.
+// Returns true if a rule for `later` covers all commands that a rule for `earlier` does.
 bool Covers(std::string_view later, std::string_view earlier) {
   return earlier.starts_with(later) &&
          (earlier.size() == later.size() || earlier[later.size()] == '|');
 }
 
-// Appends the rule and drops those that it makes meaningless, so that the list stays short however often
-// a user is changed.
+// Appends the rule and drops those that it overrides, so that the list stays short however often a
+// user changes.
 void AddCommandRule(std::string_view rule, std::vector<std::string>* rules) {
   const std::string lower = AsciiLower(rule.substr(1));
   std::erase_if(*rules, [&](const std::string& earlier) {
@@ -98,7 +99,7 @@ void AddCommandRule(std::string_view rule, std::vector<std::string>* rules) {
 
 // --- patterns ---
 
-// "%RW~pattern" or "~pattern".
+// Applies "%RW~pattern" or "~pattern".
 AclError AddKeyPattern(std::string_view rule, AclSelectorRules* selector) {
   if (selector->all_keys) return AclError::kAfterAllKeys;
   AclKeyPattern added{.pattern = {}, .access = kReadsAndWritesKeys};
@@ -202,10 +203,11 @@ AclError ApplyToSelector(std::string_view rule, const AclRuleContext& context,
   return AclError::kNone;
 }
 
-// "(+get ~key)".
+// Applies a rule such as "(+get ~key)".
 AclError AddSelector(std::string_view rule, const AclRuleContext& context, AclUserRules* user) {
   std::vector<std::string> words;
-  (void)SplitArgs(rule.substr(1, rule.size() - 2), &words);  // unbalanced quotes: an empty selector
+  // Unbalanced quotes yield an empty selector.
+  (void)SplitArgs(rule.substr(1, rule.size() - 2), &words);
   AclSelectorRules selector{.all_channels = context.all_channels};
   for (const std::string& word : words) {
     const AclError error = ApplyToSelector(word, context, &selector);
@@ -215,7 +217,7 @@ AclError AddSelector(std::string_view rule, const AclRuleContext& context, AclUs
   return AclError::kNone;
 }
 
-// ">password", "#hash", "<password" or "!hash".
+// Applies ">password", "#hash", "<password" or "!hash".
 AclError ChangePassword(std::string_view rule, AclUserRules* user) {
   const char kind = rule.front();
   std::string hash(rule.substr(1));
@@ -382,7 +384,7 @@ std::vector<std::string> KeyPatternRules(const AclSelectorRules& selector, AclFo
     std::string access;
     if (key.access == kReadsKeys) access = "%R";
     if (key.access == kWritesKeys) access = "%W";
-    // A plain "~*" would be read as allkeys, behind which other patterns are refused.
+    // A plain "~*" would be read as allkeys, after which other patterns are rejected.
     if (access.empty() && key.pattern == "*" && form == AclForm::kSaved) access = "%RW";
     rules.push_back(access + "~" + key.pattern);
   }

@@ -1,6 +1,6 @@
-// ACL users as rules: the words that ACL SETUSER takes, in a normal form. This is what the log, checkpoints
-// and snapshots hold. It depends on no command table, so that nodes of different versions hold the same;
-// AclPermissions is what a node makes of it.
+// The rules of ACL users: the words that ACL SETUSER takes, in a normal form. The log, checkpoints
+// and snapshots store this form. It does not depend on the command table, so nodes of different
+// versions store the same bytes. Each node compiles it into AclPermissions.
 #pragma once
 
 #include <cstdint>
@@ -16,7 +16,7 @@ namespace kiwi::acl {
 
 inline constexpr std::string_view kDefaultUser = "default";
 
-// Beyond these, a user's rules would no longer fit into log entries that also carry commands.
+// Larger rules would not fit into a log entry that also carries commands.
 inline constexpr size_t kUserBytesMax = 16 << 20;
 
 enum KeyAccess : uint8_t { kReadsKeys = 1, kWritesKeys = 2, kReadsAndWritesKeys = 3 };
@@ -33,10 +33,10 @@ struct AclSelectorRules {
   bool all_channels = false;
   std::vector<AclKeyPattern> keys;
   std::vector<std::string> channels;
-  // In the order in which they apply: "+@all" (only as the first), "+get", "-config|set", "+@read",
-  // "+select|0". A later rule about the same commands has replaced an earlier one.
+  // Command rules in the order in which they apply, such as "+get", "-config|set", "+@read" and
+  // "+select|0". "+@all" can only be first. A rule replaces earlier ones for the same commands.
   std::vector<std::string> commands;
-  // These are the allowed databases in ascending order. Without a list, all are allowed.
+  // The allowed databases in ascending order, or nullopt if all are allowed.
   std::optional<std::vector<int64_t>> databases;
   static auto Fields(auto& s) {
     return std::tie(s.all_keys, s.all_channels, s.keys, s.channels, s.commands, s.databases);
@@ -48,9 +48,9 @@ struct AclSelectorRules {
 struct AclUserRules {
   bool on = false;
   bool nopass = false;
-  bool skips_sanitize = false;                  // It is only shown; every payload is checked.
-  std::vector<std::string> passwords;           // SHA-256, in 64 hexadecimal digits
-  std::vector<AclSelectorRules> selectors{{}};  // the first is the user's own, without parentheses
+  bool skips_sanitize = false;                  // Only displayed. Every payload is checked.
+  std::vector<std::string> passwords;           // SHA-256 hashes, in 64 hexadecimal digits.
+  std::vector<AclSelectorRules> selectors{{}};  // The first is the root selector.
   static auto Fields(auto& u) {
     return std::tie(u.on, u.nopass, u.skips_sanitize, u.passwords, u.selectors);
   }
@@ -60,30 +60,32 @@ struct AclUserRules {
 
 enum class AclError : uint8_t {
   kNone,
-  kUnknownName,  // of a command or category
+  kUnknownName,  // An unknown command or category.
   kSyntax,
-  kAfterAllKeys,      // a pattern behind ~*
-  kAfterAllChannels,  // a pattern behind &*
+  kAfterAllKeys,      // A key pattern after ~*.
+  kAfterAllChannels,  // A channel pattern after &*.
   kNoSuchPassword,
   kBadHash,
-  kArgOfSubcommand,  // +config|get|port
+  kArgOfSubcommand,  // A first argument of a subcommand, as in +config|get|port.
   kDatabaseOutOfRange,
 };
-std::string_view AclErrorText(AclError error);  // as Redis words it, without a code
+// Returns Redis's text for the error, without a code.
+std::string_view AclErrorText(AclError error);
 
 struct AclRuleContext {
-  // acl-pubsub-default: new users and selectors, and `reset`, allow all channels.
+  // The option acl-pubsub-default: new users, new selectors and `reset` allow all channels.
   bool all_channels = false;
-  // Refuse names that this node's command table does not have. Apply never does: another version may
-  // have them.
+  // Rejects names that this node's command table lacks. The applier turns this off, because another
+  // version may know them.
   bool check_names = true;
 };
 
-// The user of a server without ACLs: everything is allowed, without a password.
+// Returns the user of a server without ACLs, who may do everything and needs no password.
 AclUserRules OpenUser();
-AclUserRules NewUser(const AclRuleContext& context);  // off, and allowed nothing
+// Returns a disabled user without permissions.
+AclUserRules NewUser(const AclRuleContext& context);
 
-// Applies one rule. After an error the user is spoilt: apply rules to a copy.
+// Applies one rule. An error may leave `user` partly changed, so apply rules to a copy.
 AclError ApplyAclRule(std::string_view rule, const AclRuleContext& context, AclUserRules* user);
 
 // Joins the words between "(" and ")" into one rule. Returns the word where an unclosed selector begins, or
@@ -91,22 +93,22 @@ AclError ApplyAclRule(std::string_view rule, const AclRuleContext& context, AclU
 const std::string_view* JoinSelectors(const std::vector<std::string_view>& words,
                                       std::vector<std::string>* rules);
 
-// The rule as it may be logged: passwords are replaced by their hashes.
+// Returns the rule with any password replaced by its hash, so that it can be logged.
 std::string WithoutPassword(std::string_view rule);
-std::string HashPassword(std::string_view password);  // SHA-256 in hexadecimal digits
+std::string HashPassword(std::string_view password);  // Returns SHA-256 in hexadecimal digits.
 
-// User names and patterns contain neither blanks nor NUL.
+// Returns true if `text` contains whitespace or NUL, which user names and patterns must not.
 bool HasBlanks(std::string_view text);
 
-// The value of a user's record (docs/formats.md).
+// Converts between a user and the value of its record (docs/formats.md).
 std::string EncodeUser(const AclUserRules& user);
 Status DecodeUser(std::string_view encoded, AclUserRules* user);
 
-// Users are shown to clients as Redis shows them. Some rules would be read back wrongly in that form,
-// so files get a form of their own, which differs only for such rules.
+// kShown is the form in which Redis shows a user. Some rules would be read back wrongly from it, so
+// files use kSaved, which differs only for those rules.
 enum class AclForm : uint8_t { kShown, kSaved };
 
-// These functions return the rules that give a new selector its patterns, such as "~a*" and "&*".
+// Both return the rules that recreate the selector's patterns, such as "~a*" and "&*".
 std::vector<std::string> KeyPatternRules(const AclSelectorRules& selector,
                                          AclForm form = AclForm::kShown);
 std::vector<std::string> ChannelPatternRules(const AclSelectorRules& selector);
@@ -119,7 +121,7 @@ std::string DatabaseRule(const AclSelectorRules& selector);
 // Returns the word in double quotes, as SplitArgs reads it. Escapes replace all blanks, quotes,
 // parentheses and semicolons, so that no reader of a file takes them for syntax.
 std::string QuoteRule(std::string_view word);
-// Returns true if SplitArgs would not read the word as it is.
+// Returns true if SplitArgs would change or split the word.
 bool NeedsQuotes(std::string_view word);
 
 }  // namespace kiwi::acl

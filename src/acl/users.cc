@@ -27,7 +27,7 @@ AclUserRules RulesOf(std::string_view name, const std::string& text) {
 
 uint64_t DigestOf(const std::string* text) { return text == nullptr ? 0 : Checksum64(*text); }
 
-// Compares all of both, so that the time tells nothing about where they differ.
+// Compares in constant time, so that timing does not reveal where the hashes differ.
 bool SameHash(std::string_view a, std::string_view b) {
   if (a.size() != b.size()) return false;
   unsigned char difference = 0;
@@ -99,11 +99,11 @@ AclUserRef AclUsers::Find(std::string_view name) const {
   const Map& users = presumed_.empty() ? users_ : presumed_;
   const auto it = users.find(name);
   if (it == users.end()) return nullptr;
-  // A password of the cluster's own counts, even if the configuration has another one.
+  // A password in the cluster's record wins over one in the configuration.
   const AclUser& user = *it->second;
   if (!held_default_ || name != kDefaultUser || !user.open()) return it->second;
   AclUserRules held = *held_default_;
-  // The cluster's permissions count as soon as it has a record of this user.
+  // The cluster's permissions apply as soon as it has a record of this user.
   if (user.digest != 0) held.selectors = user.rules.selectors;
   return std::make_shared<AclUser>(name, user.life, std::move(held), user.digest);
 }
@@ -130,7 +130,7 @@ bool AclUsers::Exists(const AclUser& user) const {
   return present != nullptr && present->life == user.life;
 }
 
-// --- the default user while the cluster's is not known ---
+// --- the configured default user, until the cluster's is known ---
 
 bool AclUsers::RecordsAreOpen() const {
   MutexLock lock(mu_);

@@ -1,8 +1,9 @@
-// The ACL users as this node sees them. They are records of the keyspace ("user:alice"), so that all nodes
-// hold the same; this class follows the records and keeps each user ready to be checked.
+// The ACL users of this node. Users are records of the keyspace, such as "user:alice", and change
+// through the log, so all nodes have the same ones. AclUsers follows the records and keeps each
+// user compiled.
 //
-// Sessions keep the AclUser that they have looked up, and look it up again when version() has changed.
-// That is one comparison for each command; no lock is taken while users stay as they are.
+// A session caches its AclUser, and looks it up again when version() changes. That costs one
+// comparison per command, and no lock while users do not change.
 #pragma once
 
 #include <atomic>
@@ -25,7 +26,7 @@
 namespace kiwi::acl {
 
 inline constexpr std::string_view kUserRecords = "user:";
-// This record counts the users that were ever deleted, as a decimal number. It is missing until then.
+// The record with the number of users ever deleted, in decimal. Missing until the first deletion.
 inline constexpr std::string_view kDeletedUsersRecord = "users-deleted";
 
 // Immutable: a changed user is a new object.
@@ -39,14 +40,13 @@ struct AclUser {
         permissions(rules) {}
 
   const std::string name;
-  const uint64_t life;    // another one after the user was deleted and made anew; of this process
-  const uint64_t digest;  // UserDigest of the record that the rules come from
+  // Differs for a user that was deleted and created again. Local to this process.
+  const uint64_t life;
+  const uint64_t digest;  // The UserDigest of the user's record.
   const AclUserRules rules;
   const AclPermissions permissions;
 
-  bool open() const {
-    return rules.on && rules.nopass;
-  }  // connections need no AUTH, if it is default
+  bool open() const { return rules.on && rules.nopass; }
   // Returns true if the user is on and takes the password with this hash (HashPassword).
   bool Accepts(std::string_view password_hash) const;
   // Returns the rules as text, such as "on nopass ~* &* +@all". In the saved form, blanks occur only
@@ -55,41 +55,44 @@ struct AclUser {
 };
 using AclUserRef = std::shared_ptr<const AclUser>;
 
-// The user of that name as the records have it: for scripts, which apply on every node and may look at
-// nothing else. Null: there is none.
+// Builds a user from the records alone, or returns null if there is none. Scripts use this, because
+// they run on every node and must depend only on replicated state.
 AclUserRef UserInRecords(const keyspace::Records& records, std::string_view name);
 // Returns a hash of the user's record, which is equal on all nodes, or 0 if there is no record.
 uint64_t UserDigest(const keyspace::Records& records, std::string_view name);
 
-// Thread-safe.
+// The class is thread-safe.
 class AclUsers final : public keyspace::RecordListener {
  public:
   AclUsers();
 
-  // Once, before clients are served, with no change under way: takes over the users and follows them from now on.
+  // Loads the users and follows their changes from now on. Call this once, before clients are
+  // served and while no entry is being applied.
   void Follow(keyspace::Records* records);
-  // Called on the thread that applies a change of a user who was there; must be quick. now: null if the
-  // user was deleted. Before Follow.
+  // Called on the applying thread when an existing user changes, and must be quick. `now` is null
+  // if the user was deleted. Set it before Follow.
   using OnChanged = std::function<void(const AclUser& before, const AclUser* now)>;
   void SetOnChanged(OnChanged on_changed) { on_changed_ = std::move(on_changed); }
 
-  // Rises with each change; never 0.
+  // Increases with each change. Never 0.
   uint64_t version() const { return version_.load(std::memory_order_acquire); }
-  // For what depends on a user's name but is kept elsewhere (user-priorities).
+  // Makes sessions look their user up again, for per-user settings that are stored elsewhere, such
+  // as user-priorities.
   void Touch() { version_.fetch_add(1); }
 
-  AclUserRef Find(std::string_view name) const KIWI_EXCLUDES(mu_);  // null: there is none
+  // Returns null if there is none.
+  AclUserRef Find(std::string_view name) const KIWI_EXCLUDES(mu_);
   AclUserRef Default() const { return Find(kDefaultUser); }
-  std::vector<AclUserRef> All() const KIWI_EXCLUDES(mu_);  // by name
-  // Null: no such user, a wrong password, or the user is off.
+  std::vector<AclUserRef> All() const KIWI_EXCLUDES(mu_);  // Sorted by name.
+  // Returns null if the user is missing or disabled, or the password is wrong.
   AclUserRef Authenticate(std::string_view name, std::string_view password) const;
-  // False once the user was deleted, even if there is a new one of that name.
+  // Returns false once the user was deleted, even if a new user has the same name.
   bool Exists(const AclUser& user) const;
 
-  // True if the records let everybody in without a password.
+  // Returns true if the records let everybody in without a password.
   bool RecordsAreOpen() const KIWI_EXCLUDES(mu_);
-  // Until ReleaseDefault, the default user logs in by these rules while the records have no password.
-  // A node whose configuration sets a password thus does not start to admit clients without it.
+  // Until ReleaseDefault, the default user logs in by these rules while its record has no password.
+  // So a node whose configuration sets a password never admits clients without it.
   void HoldDefault(const AclUserRules& rules) KIWI_EXCLUDES(mu_);
   void ReleaseDefault() KIWI_EXCLUDES(mu_);
 
@@ -100,12 +103,13 @@ class AclUsers final : public keyspace::RecordListener {
   void NoteCaughtUp() KIWI_EXCLUDES(mu_);
   bool caught_up() const { return caught_up_.load(std::memory_order_acquire); }
 
-  // acl-pubsub-default.
+  // Applies the option acl-pubsub-default.
   void SetAllChannels(bool all) { all_channels_ = all; }
   AclRuleContext rule_context() const { return {.all_channels = all_channels_}; }
   AclLog& log() { return log_; }
 
-  // While a connection deletes users, it is not closed for it: it gets its reply first.
+  // Keeps a connection open while it deletes users, so that it gets its reply even if it deletes
+  // its own user.
   class Spared {
    public:
     Spared(AclUsers* users, uint64_t client_id);
@@ -124,7 +128,7 @@ class AclUsers final : public keyspace::RecordListener {
  private:
   using Map = std::map<std::string, AclUserRef, std::less<>>;
 
-  // Returns all users in the records. Those that exist already keep their life.
+  // Returns all users in the records. Existing users keep their `life`.
   Map Load(const keyspace::Records& records) KIWI_REQUIRES(mu_);
   AclUserRef Make(std::string_view name, const std::string* text) KIWI_REQUIRES(mu_);
   void TellChange(const AclUserRef& before, const AclUserRef& now) const;
@@ -137,9 +141,9 @@ class AclUsers final : public keyspace::RecordListener {
   AclLog log_;
   mutable Mutex mu_;
   Map users_ KIWI_GUARDED_BY(mu_);
-  Map presumed_ KIWI_GUARDED_BY(mu_);  // It is empty once the node has caught up.
+  Map presumed_ KIWI_GUARDED_BY(mu_);  // Empty once the node has caught up.
   std::optional<AclUserRules> held_default_ KIWI_GUARDED_BY(mu_);
-  std::string deletions_ KIWI_GUARDED_BY(mu_);  // This is the text of kDeletedUsersRecord.
+  std::string deletions_ KIWI_GUARDED_BY(mu_);  // The text of kDeletedUsersRecord.
   uint64_t next_life_ KIWI_GUARDED_BY(mu_) = 1;
   std::multiset<uint64_t> spared_ KIWI_GUARDED_BY(mu_);
 };

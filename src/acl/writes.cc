@@ -14,7 +14,7 @@ using protocol::ReplyWriter;
 constexpr std::string_view kAllChannelsRule = "allchannels";
 constexpr std::string_view kNoChannelsRule = "resetchannels";
 
-// The names that the configuration had when it was last applied, each behind a blank.
+// The record with the user names of the last applied configuration, each preceded by a space.
 constexpr std::string_view kNamesInFile = "users-in-file";
 
 std::string UserRecord(std::string_view user) {
@@ -39,7 +39,8 @@ void StoreFile(keyspace::Records& records, const AclUserTable& users) {
   records.Set(kNamesInFile, JoinNames(users));
 }
 
-// Reads the pairs of a name and a record. False: the error is written.
+// Parses pairs of a name and a record. Writes an error reply and returns false if they are
+// malformed.
 bool UserTableArgs(Args args, ReplyWriter& reply, AclUserTable* users) {
   if (args.size() % 2 == 0) {
     reply.Error(commands::kSyntaxError);

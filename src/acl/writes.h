@@ -1,4 +1,4 @@
-// The internal writes by which ACL users change. Passwords are hashed before they get here.
+// The internal writes that change users. Passwords are hashed before they reach the log.
 #pragma once
 
 #include <map>
@@ -12,21 +12,22 @@
 
 namespace kiwi::acl {
 
-// <user> <allchannels|resetchannels> [rule …]: changes or creates a user. The second argument is the
-// acl-pubsub-default of the node that was asked.
+// <user> <allchannels|resetchannels> [rule …]: changes or creates a user. The second argument is
+// the acl-pubsub-default of the client's node.
 inline constexpr std::string_view kSetUserCommand = "_user-set";
-// <user> …: answers how many there were.
+// <user> …: deletes users, and replies with the number deleted.
 inline constexpr std::string_view kDeleteUsersCommand = "_user-delete";
-// [<user> <record>] …: replaces all users by those of an ACL file. The default user stays if it is not named.
+// [<user> <record>] …: replaces all users by those of an ACL file. The default user stays if it is
+// not named.
 inline constexpr std::string_view kReplaceUsersCommand = "_users";
-// [<user> <record>] …: sets the users that a node's configuration names. It deletes those that the
-// configuration named the last time and does not name now. Other users stay.
+// [<user> <record>] …: sets the users that a node's configuration names, and deletes those that
+// only the previous configuration named. Other users stay.
 inline constexpr std::string_view kFileUsersCommand = "_users-file";
-// [<user> <record>] …: does the same in a cluster in which nobody has set a user yet, and nothing in others.
-// A new cluster gets the users of its first leader by it.
+// [<user> <record>] …: works like kFileUsersCommand, but only if no user has been set yet. It gives
+// a new cluster the users of its first leader.
 inline constexpr std::string_view kFirstUsersCommand = "_users-first";
 
-// The names of all these commands begin with this prefix.
+// The common prefix of these commands.
 inline constexpr std::string_view kUsersCommandPrefix = "_user";
 
 // Applies one of these commands to `records`. Any other command has no effect and gets no reply.
@@ -42,11 +43,11 @@ std::vector<std::string> MakeSetUserCommand(std::string_view user, const AclRule
                                             const std::vector<std::string>& rules);
 std::vector<std::string> MakeUsersCommand(std::string_view name, const AclUserTable& users);
 
-// True once somebody has set users in this cluster.
+// Returns true once users have been set in this cluster.
 bool UsersAreSettled(const keyspace::Records& records);
-// True if the configuration that was last applied named this user.
+// Returns true if the last applied configuration named this user.
 bool CameFromFile(const keyspace::Records& records, std::string_view name);
-// True if kFileUsersCommand would change nothing.
+// Returns true if kFileUsersCommand would change nothing.
 bool FileUsersInForce(const keyspace::Records& records, const AclUserTable& users);
 
 }  // namespace kiwi::acl

@@ -159,7 +159,7 @@ size_t ClientRegistry::Kill(const commands::ClientFilter& filter, uint64_t self_
   for (Stripe& stripe : stripes_) {
     MutexLock lock(stripe.mu);
     for (auto& [id, entry] : stripe.entries) {
-      if (entry.record->Has(ClientRecord::kCloseSoon)) continue;  // told so before
+      if (entry.record->Has(ClientRecord::kCloseSoon)) continue;  // Already closing.
       if (!filter.Matches(entry.record->Describe(now_ms))) continue;
       ++count;
       if (id != self_id) Close(id, entry);
@@ -198,7 +198,7 @@ size_t ClientRegistry::CloseIf(FunctionRef<bool(const ClientRecord&)> matches) {
 }
 
 size_t ClientRegistry::EvictAbove(uint64_t limit_bytes) {
-  std::vector<std::pair<uint64_t, uint64_t>> clients;  // Each pair holds the bytes and the id.
+  std::vector<std::pair<uint64_t, uint64_t>> clients;  // Pairs of bytes and id.
   uint64_t total_bytes = 0;
   ForEach([&](const ClientRecord& record) {
     if (record.Has(ClientRecord::kNoEvict) || record.Has(ClientRecord::kReplica) ||
@@ -217,7 +217,7 @@ size_t ClientRegistry::EvictAbove(uint64_t limit_bytes) {
   return CloseIf([&](const ClientRecord& record) { return evicted.contains(record.id); });
 }
 
-// The entry's stripe is locked.
+// The caller holds the lock of the entry's stripe.
 void ClientRegistry::Close(uint64_t id, Entry& entry) {
   entry.record->SetFlag(ClientRecord::kCloseSoon, true);
   count_.fetch_sub(1, std::memory_order_relaxed);

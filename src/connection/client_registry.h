@@ -1,8 +1,7 @@
-// All client connections of the server, over all loops: their ids, what CLIENT LIST tells about
-// them, and a way to close them from any thread.
+// Lists the client connections of all loops, for CLIENT LIST, and closes them from any thread.
 //
-// A session keeps a ClientRecord and stores into it as it goes (relaxed atomics: a few plain stores
-// a batch). Whoever lists clients reads the records; no loop is asked or woken.
+// Each session publishes its state in a ClientRecord, with a few relaxed stores per batch. Readers
+// use the records directly, so no loop is woken.
 #pragma once
 
 #include <algorithm>
@@ -32,7 +31,7 @@ struct ClientEndpoint {
   int fd = -1;
   bool unix_socket = false;
   bool tls = false;
-  int64_t created_ms = 0;  // by the caller's clock, as all times here
+  int64_t created_ms = 0;  // On the caller's clock, like all times in this file.
   PeerSource source = 0;
   // The users that the client's certificate names (tls-auth-clients-user).
   std::vector<std::string> certificate_users = {};
@@ -46,8 +45,8 @@ class ClientRecord {
     kTransactionDirty = 1u << 2,
     kNoEvict = 1u << 3,
     kBlocked = 1u << 4,
-    kWaits = 1u << 5,      // for replicas: CLIENT UNBLOCK may end it
-    kUnblocked = 1u << 6,  // it has
+    kWaits = 1u << 5,      // The command waits, and CLIENT UNBLOCK may end the wait.
+    kUnblocked = 1u << 6,  // CLIENT UNBLOCK has ended the wait.
     kUnblockedByError = 1u << 7,
     kNoTouch = 1u << 8,
     kMonitor = 1u << 9,
@@ -55,8 +54,8 @@ class ClientRecord {
     kTracksPrefixes = 1u << 11,
     kRedirectBroken = 1u << 12,
     kReplica = 1u << 13,
-    kSynchronized = 1u << 14,       // it has the data, or is being sent them
-    kUnconfirmedAccess = 1u << 15,  // It may get messages, although its login is provisional.
+    kSynchronized = 1u << 14,       // The replica has the data, or is receiving them.
+    kUnconfirmedAccess = 1u << 15,  // The client may get messages on a provisional login.
     kFollowsRedirects = 1u << 16,
     kReadOnly = 1u << 17,  // The client has sent READONLY.
   };
@@ -66,22 +65,22 @@ class ClientRecord {
   const uint64_t id;
   const ClientEndpoint endpoint;
 
-  // Stored by the thread that has the session, read by any: relaxed.
-  std::atomic<int64_t> active_ms;     // when it last sent something
-  std::atomic<int> last_command{-1};  // CommandTable id
+  // Written by the thread that owns the session, and read by any thread, in relaxed order.
+  std::atomic<int64_t> active_ms;     // When the client last sent something.
+  std::atomic<int> last_command{-1};  // The command's id in CommandTable.
   std::atomic<int> db{0};
   std::atomic<int> resp_version{2};
   std::atomic<int> priority{static_cast<int>(commands::ClientPriority::kNormal)};
-  std::atomic<int> queued_commands{-1};  // of MULTI
+  std::atomic<int> queued_commands{-1};  // -1 outside MULTI.
   std::atomic<uint32_t> flags{0};
   std::atomic<size_t> watched_keys{0};
-  std::atomic<uint64_t> acknowledged{0};       // by a replica: an offset in the stream
-  std::atomic<int64_t> tracking_redirect{-1};  // as CLIENT GETREDIR
-  std::array<std::atomic<size_t>, commands::kSubscriptionKinds> subscriptions{};  // by kind
+  std::atomic<uint64_t> acknowledged{0};       // The stream offset that a replica has acknowledged.
+  std::atomic<int64_t> tracking_redirect{-1};  // The reply of CLIENT GETREDIR.
+  std::array<std::atomic<size_t>, commands::kSubscriptionKinds> subscriptions{};  // By kind.
   std::atomic<size_t> subscription_bytes{0};
-  std::atomic<size_t> query_bytes{0};  // received behind the executing batch
+  std::atomic<size_t> query_bytes{0};  // Input that follows the batch in flight.
   std::atomic<size_t> query_free_bytes{0};
-  std::atomic<size_t> argument_bytes{0};  // of the executing batch
+  std::atomic<size_t> argument_bytes{0};  // Input of the batch in flight.
   std::atomic<size_t> queued_bytes{0};
   std::atomic<size_t> reply_buffer_bytes{0};
   std::atomic<size_t> reply_buffer_peak{0};
@@ -94,7 +93,7 @@ class ClientRecord {
   static void Count(std::atomic<uint64_t>& total, uint64_t amount) {
     total.store(total.load(std::memory_order_relaxed) + amount, std::memory_order_relaxed);
   }
-  // Returns the size of all that the connection holds.
+  // Returns the memory that the connection holds.
   size_t MemoryBytes() const;
 
   void SetFlag(Flag flag, bool on) {
@@ -110,7 +109,8 @@ class ClientRecord {
       return count.load(std::memory_order_relaxed) != 0;
     });
   }
-  // Returns true if the client gets data without asking, and so would not notice that this node stopped serving.
+  // Returns true if the client gets data without asking, and so would not notice that this node has
+  // stopped serving.
   bool listens() const { return subscribed() || Has(kTracking) || Has(kReplica); }
 
   void SetName(std::string_view name) KIWI_EXCLUDES(mu_);
@@ -118,14 +118,14 @@ class ClientRecord {
   void SetLibraryName(std::string_view name) KIWI_EXCLUDES(mu_);
   void SetLibraryVersion(std::string_view version) KIWI_EXCLUDES(mu_);
   std::string name() const KIWI_EXCLUDES(mu_);
-  // Through which others send messages to the client; null: it expects none.
+  // The queue through which other threads send messages to the client. Null if it expects none.
   void SetPushQueue(std::shared_ptr<PushQueue> queue) KIWI_EXCLUDES(mu_);
   std::shared_ptr<PushQueue> push_queue() const KIWI_EXCLUDES(mu_);
 
   commands::ClientInfo Describe(int64_t now_ms) const KIWI_EXCLUDES(mu_);
 
  private:
-  mutable Mutex mu_;  // rarely taken: names change rarely
+  mutable Mutex mu_;
   std::string name_ KIWI_GUARDED_BY(mu_);
   std::string user_ KIWI_GUARDED_BY(mu_);
   std::string library_name_ KIWI_GUARDED_BY(mu_);
@@ -133,37 +133,39 @@ class ClientRecord {
   std::shared_ptr<PushQueue> push_queue_ KIWI_GUARDED_BY(mu_);
 };
 
-// Thread-safe.
+// The class is thread-safe.
 class ClientRegistry {
  public:
-  // Tells the connection's owner to close it. Called under a lock of the registry, while the record
-  // is still registered: it only posts to the loop, and does not call back.
+  // Asks the connection's loop to close it. Called under a lock of the registry while the record is
+  // still registered, so it must only post to the loop and must not call the registry.
   using CloseFn = std::function<void(uint64_t id)>;
 
-  // Ids are given in order, from 1 on, and never twice.
+  // Registers a client. Ids ascend from 1 and are never reused.
   std::shared_ptr<ClientRecord> Add(ClientEndpoint endpoint, CloseFn close);
-  // After it returns, close is not called any more. Once.
+  // Unregisters a client. Its CloseFn is not called afterwards.
   void Remove(uint64_t id);
 
-  std::shared_ptr<ClientRecord> Find(uint64_t id) const;  // null: there is none
+  std::shared_ptr<ClientRecord> Find(uint64_t id) const;  // Returns null if there is none.
 
-  // Number of clients, without those that are being closed. List leaves these out as well.
+  // Returns the number of clients. Like List, it omits those that are being closed.
   size_t count() const { return count_.load(std::memory_order_relaxed); }
-  // Sorted by id.
+  // Returns the matching clients, sorted by id.
   std::vector<commands::ClientInfo> List(const commands::ClientFilter& filter,
                                          int64_t now_ms) const;
-  // Closes those that match, except self_id, and says how many match, self_id included: its own
-  // session closes it after the reply.
+  // Closes the matching clients and returns their number. `self_id` is counted but not closed,
+  // because its session closes after the reply.
   size_t Kill(const commands::ClientFilter& filter, uint64_t self_id, int64_t now_ms);
-  // Closes the connections of a user, except those that `spared` names.
+  // Closes the connections of a user, except those for which `spared` returns true.
   void CloseUser(const std::string& user,
                  FunctionRef<bool(uint64_t id, const ClientRecord&)> spared, int64_t now_ms);
-  // Closes the connections that `matches` accepts, and returns their number. It is called under a lock of the registry.
+  // Closes the connections that `matches` accepts, and returns their number. `matches` runs under a
+  // lock of the registry.
   size_t CloseIf(FunctionRef<bool(const ClientRecord&)> matches);
   // Closes the largest clients until the others hold at most `limit_bytes` together, and returns
-  // their number. Replicas and clients with CLIENT NO-EVICT neither count nor close.
+  // their number. Replicas and clients with CLIENT NO-EVICT are neither counted nor closed.
   size_t EvictAbove(uint64_t limit_bytes);
-  // False: it does not exist, or waits for nothing.
+  // Flags the client's wait as ended. Returns false if there is no such client, or it does not
+  // wait.
   bool Unblock(uint64_t id, bool by_error);
   void ForEach(const std::function<void(ClientRecord&)>& visit) const;
 
@@ -172,7 +174,7 @@ class ClientRegistry {
     std::shared_ptr<ClientRecord> record;
     CloseFn close;
   };
-  // Spread by id, so that connecting clients of several loops seldom meet.
+  // Striped by id, so that loops rarely contend when clients connect.
   static constexpr size_t kStripes = 16;
   struct Stripe {
     mutable Mutex mu;

@@ -36,7 +36,7 @@ void ClientSettings::SetDefaultPriorities(Priority others, UserPriorities users,
     const auto set = [&](const std::vector<std::string>& names, Priority priority) {
       for (const std::string& name : names) {
         const auto* command = commands::CommandTable::Get().FindByName(name);
-        if (command == nullptr) continue;  // CONFIG refuses those
+        if (command == nullptr) continue;  // CONFIG SET rejects unknown names.
         table[static_cast<size_t>(command->id)] = std::max(priority, highest);
         for (const auto& subcommand : command->subcommands) {
           table[static_cast<size_t>(subcommand.id)] = std::max(priority, highest);

@@ -1,5 +1,5 @@
-// Settings for client connections. Sessions read them whenever they need them, and CONFIG SET can change them
-// at any time.
+// Settings for client connections. Sessions read them at each use, so CONFIG SET can change them at
+// any time.
 #pragma once
 
 #include <array>
@@ -19,7 +19,7 @@
 
 namespace kiwi::connection {
 
-// client-output-buffer-limit of a class of clients; 0: no limit.
+// The client-output-buffer-limit of one class of clients. 0 means no limit.
 struct OutputLimit {
   size_t hard_bytes = 0;
   size_t soft_bytes = 0;
@@ -28,7 +28,7 @@ struct OutputLimit {
 
 enum class DebugAccess : uint8_t { kNo, kLocal, kYes };
 
-// Thread-safe.
+// The class is thread-safe.
 class ClientSettings {
  public:
   explicit ClientSettings(DebugAccess debug_access);
@@ -42,31 +42,32 @@ class ClientSettings {
   OutputLimit output_limit() const { return normal_output_.Get(); }
   OutputLimit pubsub_output_limit() const { return pubsub_output_.Get(); }
   OutputLimit replica_output_limit() const { return replica_output_.Get(); }
-  // Unsent replies beyond which a connection is neither read nor executed further.
+  // A connection runs no further requests while it has more bytes of unsent replies than this.
   void SetReplyBacklog(size_t bytes) { reply_backlog_bytes_ = bytes; }
   size_t reply_backlog() const { return reply_backlog_bytes_.load(kRelaxed); }
   // maxmemory-clients in bytes; 0 means no limit.
   void SetClientsMemoryLimit(size_t bytes) { clients_memory_limit_ = bytes; }
   size_t clients_memory_limit() const { return clients_memory_limit_.load(kRelaxed); }
-  // If this is on, a write with an unknown outcome gets an error. Otherwise its connection is closed.
+  // If on, a write with an unknown outcome gets an error reply. Otherwise its connection is closed.
   void SetReportsUnknown(bool on) { reports_unknown_ = on; }
   bool reports_unknown() const { return reports_unknown_.load(kRelaxed); }
   bool DebugAllowed(bool local) const {
     return debug_access_ == DebugAccess::kYes || (debug_access_ == DebugAccess::kLocal && local);
   }
 
-  // Sets the priorities for connections that have not used CLIENT PRIORITY. high, low: full names of commands.
-  // others: all other commands. users: levels that replace `others` for these users, and limit their commands.
+  // Sets the priorities of connections that have not used CLIENT PRIORITY. `high` and `low` list
+  // full command names, and all other commands get `others`. A level in `users` replaces `others`
+  // for that user, and is also the highest priority of the user's commands.
   using UserPriorities = std::map<std::string, runtime::Priority, std::less<>>;
   void SetDefaultPriorities(runtime::Priority others, UserPriorities users,
                             const std::vector<std::string>& high,
                             const std::vector<std::string>& low) KIWI_EXCLUDES(mu_);
-  // Which of the tables of DefaultPriority holds for this user.
+  // Returns the `table` argument of DefaultPriority for this user.
   size_t PriorityTableOf(std::string_view user) const KIWI_EXCLUDES(mu_);
   runtime::Priority DefaultPriority(const commands::Command& command, size_t table) const {
     return default_priorities_[table][static_cast<size_t>(command.id)].load(kRelaxed);
   }
-  // For connections that have not used CLIENT CONSISTENCY.
+  // The consistency of connections that have not used CLIENT CONSISTENCY.
   void SetDefaultConsistency(commands::ReadConsistency reads) { default_consistency_ = reads; }
   commands::ReadConsistency default_consistency() const {
     return default_consistency_.load(kRelaxed);
@@ -96,7 +97,8 @@ class ClientSettings {
   AtomicOutputLimit normal_output_;
   AtomicOutputLimit pubsub_output_;
   AtomicOutputLimit replica_output_;
-  // By command id. The first table is for users without a level, then comes one for each level.
+  // Each table is indexed by command id. The first is for users without a level, and one for each
+  // level follows.
   static constexpr size_t kPriorityTables = 1 + runtime::kPriorityCount;
   using PriorityTable = std::vector<std::atomic<runtime::Priority>>;
   std::array<PriorityTable, kPriorityTables> default_priorities_;

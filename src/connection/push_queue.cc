@@ -7,9 +7,9 @@
 namespace kiwi::connection {
 namespace {
 
-constexpr size_t kOverhead = 64;  // of a queued message beside its bytes
+constexpr size_t kOverhead = 64;  // Bytes per queued message, besides its text.
 
-// Queues to which this thread has added the first message, and whose loops do not know yet.
+// The queues whose loops this thread's next Wake must notify.
 thread_local std::vector<std::shared_ptr<PushQueue>> t_unaware;
 
 }  // namespace
@@ -64,7 +64,7 @@ void PushQueue::Wake() {
   t_unaware.clear();
 }
 
-// Without a loop the connection is on its way to one, and SetLoop posts again.
+// While the connection moves it has no loop, and SetLoop posts instead.
 void PushQueue::Post() {
   told_ = false;
   if (loop_ == nullptr || closed_) return;
@@ -109,7 +109,7 @@ void PushQueue::RunOnLoop() {
     self = std::move(self_);
     told_ = false;
     if (closed_) return;
-    if (loop_ != posted_to_) return Post();  // the connection has moved meanwhile
+    if (loop_ != posted_to_) return Post();  // The connection has moved.
   }
   receiver_->OnPushes();
 }

@@ -1,5 +1,10 @@
-// Messages from other threads to one client: those of its channels, and for MONITOR. Whoever sends them
-// never waits for the client. They are sent behind the replies of the batch in progress.
+// Carries messages from other threads to one client: Pub/Sub messages, invalidations, MONITOR lines
+// and the replication stream.
+//
+// A sender never waits for the client. It appends to the queue, and later calls Wake once to notify
+// the loops of all queues that it has filled. The client's loop sends the messages after the
+// replies of the batch in flight. A queue that exceeds the client's output limit drops its
+// messages, and the client is closed.
 #pragma once
 
 #include <atomic>
@@ -15,49 +20,50 @@ namespace kiwi::connection {
 
 class ClientSettings;
 
-// Encoded once for all clients that get it: as a RESP2 array, or as a line. For a RESP3 client its first
-// byte becomes '>' if it is '*'.
+// A message that is encoded once for all receivers, as a RESP2 array or a line. A leading '*'
+// becomes '>' for RESP3 clients.
 using PushMessage = std::shared_ptr<const std::string>;
 
 class PushQueue final : public std::enable_shared_from_this<PushQueue>, private net::LoopTask {
  public:
-  // The client. Called on its loop.
+  // The client's side of the queue.
   class Receiver {
    public:
     virtual ~Receiver() = default;
     virtual void OnPushes() = 0;
-    // Its loop. Any thread that executes its batch.
+    // Returns the client's loop. Called by the thread that runs the client's batch.
     virtual net::Loop& loop() = 0;
     virtual bool uses_tls() const { return false; }
   };
 
-  // Both outlive the queue's use, which Close() ends.
+  // Both arguments must stay valid until Close.
   PushQueue(Receiver* receiver, const ClientSettings* settings)
       : receiver_(receiver), settings_(*settings), uses_tls_(receiver->uses_tls()) {}
 
   // --- any thread ---
   bool uses_tls() const { return uses_tls_; }
-  // Queues a message. The client is told when this thread calls Wake, which it must do soon: at the end
-  // of the loop's iteration, of the batch, or of the entry that is applied.
+  // Queues a message. The caller must call Wake soon: at the end of its loop iteration, batch or
+  // log entry.
   void Add(const PushMessage& message) KIWI_EXCLUDES(mu_);
-  // Closes the client, as if it had exceeded its limit. Wake is to follow as well.
+  // Closes the client as if it had exceeded its limit. Call Wake afterwards.
   void End() KIWI_EXCLUDES(mu_);
-  // Calls the receiver although there may be no message. Wake is to follow as well.
+  // Notifies the receiver even if there is no message. Call Wake afterwards.
   void Alert() KIWI_EXCLUDES(mu_);
   static void Wake();
 
-  // The client replicates: the output limit of replicas applies from now on. Whoever executes its batch.
+  // Applies the output limit of replicas from now on. Called by the thread that runs the client's
+  // batch.
   void ServeReplica() KIWI_EXCLUDES(mu_);
-  // Tells the client again of messages that it has left here while its batch was executed.
+  // Notifies the receiver again of messages that it left queued while its batch was running.
   void Remind() KIWI_EXCLUDES(mu_);
 
   // --- the client's loop ---
-  void SetLoop(net::Loop* loop) KIWI_EXCLUDES(mu_);  // null: the connection moves
-  void Close() KIWI_EXCLUDES(mu_);                   // the connection is gone
+  void SetLoop(net::Loop* loop) KIWI_EXCLUDES(mu_);  // Null while the connection moves.
+  void Close() KIWI_EXCLUDES(mu_);                   // Drops all present and future messages.
 
-  // --- whoever executes the client's batch, else its loop ---
-  // Moves all messages to `messages`, which is empty. False: there were more than
-  // client-output-buffer-limit allows, and the client is to be closed.
+  // --- the thread that runs the client's batch, or else its loop ---
+  // Moves all messages to `messages`, which must be empty. Returns false if the queue has exceeded
+  // client-output-buffer-limit. The caller must then close the client.
   bool Take(std::vector<PushMessage>* messages) KIWI_EXCLUDES(mu_);
   // Returns true if Alert was called since the last call.
   bool TakeAlert() { return alerted_.load() && alerted_.exchange(false); }
@@ -80,10 +86,11 @@ class PushQueue final : public std::enable_shared_from_this<PushQueue>, private 
   bool overflow_ KIWI_GUARDED_BY(mu_) = false;
   bool closed_ KIWI_GUARDED_BY(mu_) = false;
   bool replica_ KIWI_GUARDED_BY(mu_) = false;
-  bool told_ KIWI_GUARDED_BY(mu_) = false;  // some thread is going to wake the client's loop
+  bool told_ KIWI_GUARDED_BY(mu_) = false;  // Some thread will wake the client's loop.
   net::Loop* loop_ KIWI_GUARDED_BY(mu_) = nullptr;
   net::Loop* posted_to_ KIWI_GUARDED_BY(mu_) = nullptr;
-  std::shared_ptr<PushQueue> self_ KIWI_GUARDED_BY(mu_);  // while it is posted
+  // Keeps the queue alive while it is posted.
+  std::shared_ptr<PushQueue> self_ KIWI_GUARDED_BY(mu_);
 };
 
 }  // namespace kiwi::connection

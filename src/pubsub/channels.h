@@ -1,4 +1,5 @@
-// Who listens to what on this node: channels, patterns and shard channels, each with its subscribers.
+// The subscriptions of this node's clients to channels, patterns and shard channels. Channels maps
+// each name to its subscribers, and Subscriptions holds the state of one client.
 #pragma once
 
 #include <array>
@@ -30,23 +31,24 @@ using commands::SubscriptionKind;
 
 struct Channel;
 
-// One client's subscription to one name. The client owns it; the rest is guarded by Channels.
+// One client's subscription to one name. The client owns it, and the lock of Channels guards
+// `channel` and `place`.
 struct Subscription {
   explicit Subscription(std::shared_ptr<connection::PushQueue> client) : queue(std::move(client)) {}
 
   const std::shared_ptr<connection::PushQueue> queue;
   Channel* channel = nullptr;
-  size_t place = 0;  // among the channel's subscribers
+  size_t place = 0;  // The index in Channel::subscribers.
   std::atomic<bool> revoked{
-      false};  // Another shard has the channel's slot, so the client must end this.
+      // Set when the channel's slot moves to another shard. The client must then unsubscribe.
+      false};
 };
 
 struct Channel {
-  std::string_view name;  // the key under which it is stored
+  std::string_view name;  // Points to the channel's key in its table.
   std::vector<Subscription*> subscribers;
 };
 
-// How many subscribers a name has.
 struct SubscriberCount {
   SubscriptionKind kind = SubscriptionKind::kChannel;
   std::string name;
@@ -55,41 +57,42 @@ struct SubscriberCount {
   bool Valid() const { return static_cast<size_t>(kind) < commands::kSubscriptionKinds; }
 };
 
-// Thread-safe.
+// The class is thread-safe.
 class Channels {
  public:
-  // Returns the name, which lives as long as the subscription. It must be removed before it is destroyed.
+  // Registers `subscription`, which must be removed before it is destroyed. Returns a view of the
+  // name that stays valid until then.
   std::string_view Add(SubscriptionKind kind, std::string_view name, Subscription* subscription)
       KIWI_EXCLUDES(mu_);
   void Remove(SubscriptionKind kind, Subscription* subscription) KIWI_EXCLUDES(mu_);
 
-  // Revokes the subscriptions to shard channels of foreign slots from now on, and alerts their queues.
-  // Call this before the first command. Both objects must exist as long as commands run.
+  // From now on, revokes the subscriptions to shard channels of foreign slots and alerts their
+  // queues. Call this before the first command. Both objects must exist as long as commands run.
   void FollowSlots(keyspace::SlotStates* slots);
 
-  // Sends a message to the subscribers on this node and returns their number. PushQueue::Wake is to
-  // follow. kind: as PubsubView::Publish. If `tls` has a value, only clients whose use of TLS equals
-  // it get the message.
+  // Sends a message to the subscribers on this node and returns their number. `kind` is kChannel or
+  // kShardChannel. If `tls` has a value, only clients whose use of TLS equals it get the message.
+  // Call PushQueue::Wake afterwards.
   uint64_t Deliver(SubscriptionKind kind, std::string_view channel, std::string_view message,
                    std::optional<bool> tls = std::nullopt) const KIWI_EXCLUDES(mu_);
   // Returns the number that Deliver would return.
   uint64_t Receivers(SubscriptionKind kind, std::string_view channel) const KIWI_EXCLUDES(mu_);
-  // False: nobody listens to any channel, which saves others the work of making messages.
+  // Returns false if no channel or pattern has a subscriber, so callers need not build messages.
   bool has_listeners() const { return listeners_.load(std::memory_order_relaxed) != 0; }
 
-  size_t Count(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);  // of names
+  size_t Count(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);  // Counts the names.
   uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const KIWI_EXCLUDES(mu_);
   std::vector<SubscriberCount> List(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);
-  // Returns the queues of the clients that subscribe to a name that `matches` accepts. It is called
-  // under the lock.
+  // Returns the queues of the clients that subscribe to a name that `matches` accepts. `matches`
+  // runs under the lock.
   using Queues = std::unordered_set<std::shared_ptr<connection::PushQueue>>;
   Queues FindSubscribers(FunctionRef<bool(std::string_view name, bool is_pattern)> matches) const
       KIWI_EXCLUDES(mu_);
 
-  // Notes the names whose counts change from now on, for other nodes.
+  // Starts recording the names whose subscriber counts change, for other nodes.
   void NoteChanges() { notes_changes_ = true; }
   bool changed() const { return changed_.load(std::memory_order_relaxed); }
-  // Their present counts, since the last call.
+  // Returns the current counts of the names that have changed since the last call.
   std::vector<SubscriberCount> TakeChanges() KIWI_EXCLUDES(mu_);
 
  private:
@@ -99,7 +102,7 @@ class Channels {
   const Table& table(SubscriptionKind kind) const KIWI_REQUIRES_SHARED(mu_) {
     return tables_[static_cast<size_t>(kind)];
   }
-  // Visits the subscribers of a message, with their pattern if they have one, and returns their number.
+  // Visits the channel and each matching pattern, and returns their total number of subscribers.
   using Visitor = FunctionRef<void(const Channel& subscribed, bool is_pattern)>;
   uint64_t VisitReceivers(SubscriptionKind kind, std::string_view channel, Visitor visit) const
       KIWI_EXCLUDES(mu_);
@@ -107,7 +110,7 @@ class Channels {
   void RevokeIfForeign(const Channel& channel) const KIWI_REQUIRES_SHARED(mu_);
 
   const keyspace::SlotStates* slots_ = nullptr;
-  std::atomic<size_t> listeners_{0};  // to channels and patterns
+  std::atomic<size_t> listeners_{0};  // Subscriptions to channels and patterns.
   std::atomic<bool> notes_changes_{false};
   std::atomic<bool> changed_{false};
 

@@ -11,20 +11,21 @@ namespace kiwi::pubsub {
 
 class Subscriptions;
 
-// Belongs to the thread that executes the client's batch, else to its loop.
+// The CLIENT TRACKING state of one connection. It belongs to the thread that runs the client's
+// batch, or else to the client's loop.
 class ClientTracking final : public commands::TrackingView {
  public:
-  // All outlive it.
+  // The arguments must outlive this object.
   ClientTracking(Tracking* tracking, Subscriptions* subscriptions,
                  const std::shared_ptr<connection::ClientRecord>* record)
       : tracking_(tracking), subscriptions_(subscriptions), record_(*record) {}
   ~ClientTracking() override { Disable(); }
 
   bool on() const { return client_ != nullptr; }
-  // Returns true if the keys that the command reads, or the transaction that it executes, are tracked. Call
-  // this once for a command: it uses up what CLIENT CACHING has said.
+  // Returns true if the keys that the command or its transaction reads are tracked. Call this once
+  // per command, because it consumes a preceding CLIENT CACHING.
   bool Decide(const commands::Command& command);
-  // The command has read its keys, whose stripes are held.
+  // Tracks the keys that the command has read. The caller holds their stripes.
   void NoteRead(const commands::Command& command, commands::Args args);
 
   // --- commands::TrackingView ---
@@ -45,7 +46,7 @@ class ClientTracking final : public commands::TrackingView {
   Tracking* const tracking_;
   Subscriptions* const subscriptions_;
   const std::shared_ptr<connection::ClientRecord>& record_;
-  std::shared_ptr<const TrackedClient> client_;  // null: off
+  std::shared_ptr<const TrackedClient> client_;  // Null while tracking is off.
   bool caching_given_ = false;
 };
 

@@ -5,8 +5,9 @@
 namespace kiwi::pubsub {
 namespace {
 
-// Each process counts its barriers from a random number, like the sequence numbers of TCP. So a barrier that lies
-// shortly ahead of a peer's last one comes from the same process, and is still on its way.
+// Returns true if `barrier` is still in transit. Each process numbers its barriers from a random
+// start, like TCP sequence numbers. So a barrier shortly ahead of a peer's last one comes from that
+// peer.
 bool IsUnderWay(uint64_t barrier, uint64_t last_barrier) {
   constexpr uint64_t kWindow = uint64_t{1} << 32;
   return barrier != 0 && barrier - last_barrier - 1 < kWindow;

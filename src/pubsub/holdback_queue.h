@@ -1,9 +1,12 @@
-// Merges the messages that travel in the log with those that travel beside it, so that the messages of one
-// connection keep their order on every node.
+// Merges logged and direct messages, so that the messages of one connection keep their order on
+// every node.
 //
-// The messages of scripts travel in the log. Others go straight from node to node, and either way may be the faster.
-//  - A direct message names the last entry that published anything on its node, and waits for that entry here.
-//  - A logged message names a barrier, which its node has sent behind its direct messages, and waits for that barrier.
+// The messages of scripts travel in the log. All others go directly from node to node, and either
+// route may be faster. So each kind waits for the other:
+// - A direct message names the last entry that published anything on its node. The receiver holds
+//   it until that entry is applied.
+// - A logged message names a barrier, which its node has sent after its direct messages. The
+//   receiver holds it until that barrier arrives.
 #pragma once
 
 #include <atomic>
@@ -33,7 +36,8 @@ class HoldbackQueue {
     std::string_view text;
   };
 
-  // Beyond these limits a message is delivered early, so that a node that lags still serves its subscribers.
+  // Beyond these limits a message is delivered early, so that a lagging node still serves its
+  // subscribers.
   static constexpr size_t kBytesMax = size_t{16} << 20;
   static constexpr int64_t kWaitNsMax = 5'000'000'000;
 
@@ -41,12 +45,13 @@ class HoldbackQueue {
   HoldbackQueue(Clock* clock, std::function<void(const Message&)> deliver)
       : clock_(clock), deliver_(std::move(deliver)) {}
 
-  // Delivers a direct message behind the messages of the entry at `after`.
+  // Delivers a direct message after the messages of the entry at `after`.
   void PushDirect(const Message& message, raft::LogIndex after) KIWI_EXCLUDES(mu_);
-  // Delivers a message of the entry at `index`, which is being applied, behind the direct messages before `barrier`.
+  // Delivers a message of the entry at `index`, which is being applied, after the direct messages
+  // that precede `barrier`.
   void PushLogged(const Message& message, raft::LogIndex index, uint64_t barrier)
       KIWI_EXCLUDES(mu_);
-  // Notes that the log is applied up to `index`, and delivers the messages that need not wait any longer.
+  // Notes that the log is applied up to `index`, and delivers the messages that are ready.
   void Advance(raft::LogIndex index) KIWI_EXCLUDES(mu_);
   // Notes that all direct messages that `peer` sent before `barrier` have been pushed.
   void OnBarrier(raft::NodeId peer, uint64_t barrier) KIWI_EXCLUDES(mu_);
@@ -81,7 +86,8 @@ class HoldbackQueue {
 
   Clock* const clock_;
   const std::function<void(const Message&)> deliver_;
-  // Push and Advance each write one of these and then read the other, so one of them sees both.
+  // Push and Advance each write one of these fields and then read the other, so at least one of
+  // them sees both writes.
   std::atomic<raft::LogIndex> applied_{0};
   std::atomic<size_t> bytes_{0};
 

@@ -1,5 +1,6 @@
-// Publishes changes of keys to this node's subscribers, as notify-keyspace-events asks for, and passes them
-// to the replication feed. Every node raises the events from what it applies; nothing is sent between nodes.
+// Publishes key changes to this node's subscribers, as notify-keyspace-events selects, and passes
+// them to the replication feed. Every node raises the events from the entries that it applies, so
+// nothing is sent between nodes.
 #pragma once
 
 #include <optional>
@@ -16,10 +17,10 @@
 
 namespace kiwi::pubsub {
 
-// Told of changes by the applier, and of missed keys by whoever runs reads.
+// The applier reports changes. Any thread that runs a read may report missed keys.
 class KeyspaceEvents final : public keyspace::ChangeListener {
  public:
-  // next: is told of all changes first. All outlive it.
+  // `next` receives each change first. The arguments must outlive this object.
   KeyspaceEvents(const keyspace::Keyspace* keyspace, Pubsub* pubsub,
                  replication::ReplicationFeed* feed, keyspace::ChangeListener* next)
       : keyspace_(*keyspace),
@@ -49,11 +50,11 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
     next_.OnEntryApplied();
   }
 
-  // Makes replicas sync anew if slots have left or arrived, and tells the next listener if some have left.
-  // The applier calls this after each change of the slot states.
+  // Forces replicas into a full sync if slots have left or arrived, and notifies the next listener
+  // if some have left. The applier calls this after each change of the slot states.
   void OnSlotsChanged(const keyspace::SlotStates::Table& before);
 
-  // Returns true if somebody may want to know which keys reads do not find.
+  // Returns true if a subscriber may want keymiss events.
   bool wants_misses() const { return Wanted(keyspace::EventClass('m')); }
   void OnKeysMissed(const std::vector<keyspace::MissedKey>& missed);
 
@@ -78,8 +79,9 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
   const Channels& channels_;
   replication::ReplicationFeed& feed_;
   keyspace::ChangeListener& next_;
-  std::vector<commands::ChangedKey> changed_;  // by the present command; the applier's
-  // The messages of the present record, which may yet turn out to be poison. Its later keyspace events wait with them.
+  std::vector<commands::ChangedKey> changed_;  // Keys changed by the current command.
+  // The messages of the current record, held until it completes because it may still be voided. Its
+  // later keyspace events are held too, to keep their order.
   std::vector<Staged> staged_;
   size_t staged_bytes_ = 0;
 };

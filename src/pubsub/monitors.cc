@@ -9,7 +9,7 @@
 namespace kiwi::pubsub {
 namespace {
 
-// As Redis quotes arguments here.
+// Quotes an argument as MONITOR does in Redis.
 void AppendQuoted(std::string_view text, std::string* out) {
   static constexpr std::string_view kEscaped = "\\\"\n\r\t\a\b";
   static constexpr std::string_view kLetters = "\\\"nrtab";
@@ -59,7 +59,7 @@ connection::PushMessage Monitors::Describe(const commands::Command& command, com
   std::snprintf(time, sizeof(time), "+%lld.%06lld [%d ", static_cast<long long>(now_us / 1'000'000),
                 static_cast<long long>(now_us % 1'000'000), db);
   auto line = std::make_shared<std::string>(time);
-  if (client_address.starts_with('/')) {  // a unix socket: "/path:0"
+  if (client_address.starts_with('/')) {  // A Unix socket has the address "/path:0".
     line->append("unix:").append(client_address.substr(0, client_address.rfind(':')));
   } else {
     *line += client_address;

@@ -1,4 +1,5 @@
-// The clients of MONITOR. Costs the others one load of a flag for each command while there is none.
+// Sends executed commands to the clients of MONITOR. Without such clients, a command pays one
+// atomic load.
 #pragma once
 
 #include <atomic>
@@ -13,7 +14,7 @@
 
 namespace kiwi::pubsub {
 
-// Thread-safe.
+// The class is thread-safe.
 class Monitors {
  public:
   explicit Monitors(Clock* clock) : clock_(clock) {}
@@ -21,10 +22,10 @@ class Monitors {
   void Add(std::shared_ptr<connection::PushQueue> client) KIWI_EXCLUDES(mu_);
   void Remove(const connection::PushQueue& client) KIWI_EXCLUDES(mu_);
   bool any() const { return any_.load(std::memory_order_relaxed); }
-  // Tells all of them of a command that was executed. PushQueue::Wake is to follow.
+  // Sends an executed command to all monitors. Call PushQueue::Wake afterwards.
   void Tell(const commands::Command& command, commands::Args args, int db,
             std::string_view client_address) KIWI_EXCLUDES(mu_);
-  // The same in two steps. Null: nobody is told of this command.
+  // The two halves of Tell. Describe returns null for a command that monitors do not see.
   connection::PushMessage Describe(const commands::Command& command, commands::Args args, int db,
                                    std::string_view client_address) const;
   void Send(const connection::PushMessage& line) KIWI_EXCLUDES(mu_);

@@ -11,11 +11,12 @@
 namespace kiwi::pubsub {
 namespace {
 
-// Messages for a node that has not taken so many bytes are dropped: they share its lane with writes.
+// Messages are dropped for a peer with more unsent bytes than this, because they share a link with
+// forwarded writes.
 constexpr size_t kUnsentMax = size_t{16} << 20;
-constexpr size_t kCountsBytes = 256 << 10;  // of one message, about
+constexpr size_t kCountsBytes = 256 << 10;  // The approximate size of one message of counts.
 
-enum CountsFlag : uint8_t { kForgetOthers = 1 };  // what was told before does not hold any more
+enum CountsFlag : uint8_t { kForgetOthers = 1 };  // Replaces all earlier counts of the sender.
 
 void WarnMalformed(raft::NodeId from) {
   static LogLimiter limiter(10'000);
@@ -194,7 +195,7 @@ std::vector<raft::NodeId> Pubsub::PeersUp() const {
 
 void Pubsub::TellPeers() {
   while (channels_.changed()) {
-    if (!telling_mu_.TryLock()) return;  // who holds it looks again
+    if (!telling_mu_.TryLock()) return;  // The holder checks again.
     const std::vector<SubscriberCount> changes = channels_.TakeChanges();
     for (auto peer = informed_.begin(); peer != informed_.end();) {
       if (SendCounts(*peer, changes, /*all=*/false)) {
@@ -230,7 +231,7 @@ void Pubsub::Maintain() {
     }
   }
   telling_mu_.Unlock();
-  TellChanges();  // of those who found the lock held
+  TellChanges();  // For callers that found the lock held.
 }
 
 bool Pubsub::SendCounts(raft::NodeId to, const std::vector<SubscriberCount>& counts, bool all) {

@@ -1,8 +1,8 @@
-// Publishes messages on all nodes, and knows how many subscribers the other nodes have.
+// Publishes messages on all nodes, and tracks how many subscribers the other nodes have.
 //
-// Messages travel beside the log: a node sends each one to all others, which pass it to their own
-// clients. A node also tells the others each change of its subscriber counts, and all of them to a node that
-// has connected (again). A node that does not take its messages in time loses some, as slow clients do.
+// Messages bypass the log: a node sends each one to all peers, which deliver it to their own
+// clients. A node also sends each change of its subscriber counts, and all counts to a peer that
+// has just connected. A peer that receives too slowly loses messages, as a slow client does.
 #pragma once
 
 #include <array>
@@ -33,7 +33,7 @@ inline constexpr raft::ServiceKind kPublishKind = 9;
 inline constexpr raft::ServiceKind kSubscribersKind = 10;
 inline constexpr raft::ServiceKind kBarrierKind = 12;
 
-// Thread-safe.
+// The class is thread-safe.
 class Pubsub final : public commands::PubsubView {
  public:
   // `counts_all_nodes` is false with cluster-enabled, as in a Redis Cluster. The clock must outlive the
@@ -41,14 +41,16 @@ class Pubsub final : public commands::PubsubView {
   Pubsub(bool counts_all_nodes, Clock* clock, std::function<raft::LogIndex()> applied_index);
 
   Channels& channels() { return channels_; }
-  // Before clients; it outlives their use. It gets all messages.
+  // Makes `feed` receive all messages. Call this before clients connect. The feed must outlive
+  // them.
   void SetFeed(replication::ReplicationFeed* feed) { feed_ = feed; }
-  // Takes the messages of this node's clients to other shards, whether they travel in the log or not,
-  // so that each connection's messages have one route. Any thread calls it, and it must not wait.
+  // Carries the messages of this node's clients to other shards. It gets both logged and direct
+  // messages, so that each connection's messages take one route. Any thread may call it, and it
+  // must not block.
   using Relay = std::function<void(std::string_view channel, std::string_view message)>;
   // Call this before the node starts.
   void SetRelay(Relay relay) { relay_ = std::move(relay); }
-  // Delivers a message of another shard to this node's clients. PushQueue::Wake must follow.
+  // Delivers a message of another shard to this node's clients. Call PushQueue::Wake afterwards.
   void DeliverRelayed(std::string_view channel, std::string_view message) {
     Deliver(SubscriptionKind::kChannel, channel, message);
   }
@@ -65,39 +67,43 @@ class Pubsub final : public commands::PubsubView {
   std::vector<std::string> Names(SubscriptionKind kind, std::string_view pattern) const override;
   uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const override;
 
-  // --- The applier calls these. PushQueue::Wake must follow. ---
-  // Delivers a message of the present entry to this node's clients. `barrier` is what Barrier returned to its proposer.
+  // --- for the applier, which calls PushQueue::Wake afterwards ---
+  // Delivers a message of the current entry to this node's clients. `barrier` is the result of
+  // Barrier on the proposing node.
   void PublishLogged(SubscriptionKind kind, std::string_view channel, std::string_view message,
                      uint64_t barrier);
   void OnEntryBegun(raft::LogIndex index) { applying_ = index; }
   // Says whether the next records come from a client of this process.
   void SetOwnRecords(bool own) { own_records_ = own; }
-  // Makes later messages wait for the present entry on other nodes, because it may close subscribers there.
+  // Makes later messages wait for the current entry on other nodes, because it may close
+  // subscribers there.
   void OnUserChanged() { last_logged_.store(applying_, std::memory_order_relaxed); }
   void OnEntryApplied(raft::LogIndex index) { holdback_.Advance(index); }
   void OnSnapshotInstalled() { last_logged_.store(0, std::memory_order_relaxed); }
 
-  // --- other nodes; nothing here waits ---
-  // The way to them. Before the first peer; it outlives their use.
+  // --- peers; these methods never block ---
+  // Sets the transport. Call this before the first peer connects. `wire` must outlive all peers.
   void SetWire(raft::SnapshotWire* wire) { wire_ = wire; }
-  void OnPeerUp(raft::NodeId peer) KIWI_EXCLUDES(telling_mu_);     // it takes messages from now on
-  void OnPeerDown(raft::NodeId peer) KIWI_EXCLUDES(telling_mu_);   // no longer
-  void OnPeerSilent(raft::NodeId peer) KIWI_EXCLUDES(counts_mu_);  // it sends none any more
+  void OnPeerUp(raft::NodeId peer) KIWI_EXCLUDES(telling_mu_);     // The link to `peer` is up.
+  void OnPeerDown(raft::NodeId peer) KIWI_EXCLUDES(telling_mu_);   // The link to `peer` is down.
+  void OnPeerSilent(raft::NodeId peer) KIWI_EXCLUDES(counts_mu_);  // The link from `peer` is down.
   void OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string_view payload);
-  // Tells the others which counts have changed. Call this at the end of each iteration of a loop, before
-  // replies leave: whoever knows of a subscription then finds it counted on the other nodes.
+  // Sends the changed subscriber counts to the peers. Call this at the end of each loop iteration,
+  // before replies are sent, so that a client that knows of a subscription finds it counted on the
+  // other nodes.
   void TellChanges() {
     if (channels_.changed()) [[unlikely]]
       TellPeers();
   }
-  // A few times a second: repeats what could not be sent, and delivers messages that have waited too long.
+  // Resends counts that could not be sent, and delivers messages that have waited too long. Call
+  // this a few times a second.
   void Maintain() KIWI_EXCLUDES(telling_mu_);
 
  private:
   using Counts = std::array<std::unordered_map<std::string, uint64_t, StringHash, std::equal_to<>>,
                             commands::kSubscriptionKinds>;
 
-  // To this node's clients; returns their number.
+  // Delivers to this node's clients, and returns their number.
   uint64_t Deliver(SubscriptionKind kind, std::string_view channel, std::string_view message);
   std::vector<raft::NodeId> PeersUp() const KIWI_EXCLUDES(peers_mu_);
   void SendToPeers(SubscriptionKind kind, std::string_view channel, std::string_view message)
@@ -122,25 +128,25 @@ class Pubsub final : public commands::PubsubView {
   raft::LogIndex applying_ = 0;  // Only the applier uses this field and the next.
   bool own_records_ = false;
   std::atomic<uint64_t> dropped_{0};
-  // This is the last entry that published a message or changed a user.
+  // The last entry that published a message or changed a user.
   std::atomic<raft::LogIndex> last_logged_{0};
-  std::atomic<bool> any_peer_{false};    // in up_
-  std::atomic<bool> any_behind_{false};  // a peer may be missing in informed_
+  std::atomic<bool> any_peer_{false};    // up_ is not empty.
+  std::atomic<bool> any_behind_{false};  // A peer may be missing from informed_.
 
-  // The lock is held while a barrier is sent, so that nobody names it before it has left.
+  // Held while a barrier is sent, so that no entry names a barrier that has not been sent.
   Mutex barrier_mu_;
   uint64_t barrier_ KIWI_GUARDED_BY(barrier_mu_);
   std::atomic<bool> sent_since_barrier_{false};
 
   mutable SharedMutex counts_mu_;
-  std::map<raft::NodeId, Counts> counts_ KIWI_GUARDED_BY(counts_mu_);  // of the other nodes
+  std::map<raft::NodeId, Counts> counts_ KIWI_GUARDED_BY(counts_mu_);  // By peer.
 
   mutable SharedMutex peers_mu_;
   std::vector<raft::NodeId> up_ KIWI_GUARDED_BY(peers_mu_);
 
   // Held while counts are read and sent, so that they arrive in order.
   Mutex telling_mu_;
-  // Peers that were sent all counts, and each change since.
+  // Peers that have been sent all counts and every change since.
   std::set<raft::NodeId> informed_ KIWI_GUARDED_BY(telling_mu_);
 };
 

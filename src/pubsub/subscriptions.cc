@@ -7,7 +7,7 @@
 namespace kiwi::pubsub {
 namespace {
 
-constexpr size_t kOverhead = 256;  // of a subscription beside its name, here and in Channels
+constexpr size_t kOverhead = 256;  // Bytes per subscription besides its name, here and in Channels.
 
 }  // namespace
 
@@ -41,7 +41,7 @@ void Subscriptions::Unsubscribe(SubscriptionKind kind, std::string_view name) {
   const auto found = names.find(name);
   if (found == names.end()) return;
   const std::unique_ptr<Subscription> subscription = std::move(found->second);
-  names.erase(found);  // first: its key lies in the channel
+  names.erase(found);  // Erase first, because the key points into the channel.
   channels_->Remove(kind, subscription.get());
   bytes_ -= name.size() + kOverhead;
   Show();
@@ -91,7 +91,7 @@ void Subscriptions::EndRevoked(protocol::ReplyWriter& reply) {
 void Subscriptions::WriteArrived(protocol::ReplyWriter& reply) {
   if (queue_ == nullptr) return;
   std::vector<connection::PushMessage> messages;
-  (void)queue_->Take(&messages);  // if there were too many, the client will be closed
+  (void)queue_->Take(&messages);  // After an overflow the session closes the client.
   for (const connection::PushMessage& message : messages) {
     const size_t begin = reply.buffer().size();
     reply.buffer() += *message;

@@ -17,7 +17,8 @@
 
 namespace kiwi::pubsub {
 
-// Belongs to the thread that executes the client's batch, else to its loop.
+// The channels, patterns and shard channels of one client, and its MONITOR flag. The object belongs
+// to the thread that runs the client's batch, or else to the client's loop.
 class Subscriptions final : public commands::SubscriptionsView {
  public:
   // All outlive it. record: shows the stats in CLIENT LIST.
@@ -30,7 +31,6 @@ class Subscriptions final : public commands::SubscriptionsView {
         record_(record) {}
   ~Subscriptions() override;
 
-  // A client without any costs little: the queue is made for the first one, and stays.
   bool any() const { return subscribed() || monitors(); }
   bool subscribed() const { return names_ != nullptr && total() != 0; }
   bool monitors() const { return is_monitor_; }
@@ -38,7 +38,7 @@ class Subscriptions final : public commands::SubscriptionsView {
   connection::PushQueue* queue() const { return queue_.get(); }  // null: it has never listened
   const std::shared_ptr<connection::PushQueue>& shared_queue() const { return queue_; }
   size_t bytes() const { return bytes_; }
-  // Ends all of them. Messages that have arrived stay in the queue.
+  // Ends all subscriptions and MONITOR. Messages that have arrived stay in the queue.
   void Clear();
   // Ends the subscriptions that Channels has revoked. Writes the messages that have arrived, and then
   // `sunsubscribe` for each of them.
@@ -55,7 +55,7 @@ class Subscriptions final : public commands::SubscriptionsView {
   bool Monitor() override;
 
  private:
-  // The names lie in Channels.
+  // The keys point into Channels.
   using ByName = std::unordered_map<std::string_view, std::unique_ptr<Subscription>, StringHash>;
   using ByKind = std::array<ByName, commands::kSubscriptionKinds>;
 
@@ -67,7 +67,7 @@ class Subscriptions final : public commands::SubscriptionsView {
   connection::PushQueue::Receiver* const client_;
   connection::ClientRecord* const record_;
   std::shared_ptr<connection::PushQueue> queue_;
-  std::unique_ptr<ByKind> names_;  // null: it has never subscribed
+  std::unique_ptr<ByKind> names_;  // Null until the first subscription.
   size_t bytes_ = 0;
   bool is_monitor_ = false;
 };

@@ -13,14 +13,14 @@ using protocol::ReplyWriter;
 
 constexpr std::string_view kChannel = "__redis__:invalidate";
 
-// all: any key may have changed.
+// `all` means that any key may have changed.
 void WriteKeys(ReplyWriter& writer, std::span<const std::string_view> keys, bool all) {
   if (all) return writer.Null();
   writer.Array(keys.size());
   for (const std::string_view key : keys) writer.Bulk(key);
 }
 
-// For a RESP3 client, or for a RESP2 client in the form of a message of the channel.
+// A RESP2 client gets the invalidation as a message on kChannel.
 connection::PushMessage EncodeInvalidation(bool resp3, std::span<const std::string_view> keys,
                                            bool all) {
   auto bytes = std::make_shared<std::string>();
@@ -181,7 +181,7 @@ void Tracking::TellReaders(const Readers& readers, std::string_view key, uint64_
   }
 }
 
-// Messages of a whole entry go together: those of a transaction's keys are one message for a prefix.
+// Sends the pending invalidations. All keys of an entry that share a prefix go into one message.
 void Tracking::OnEntryApplied() {
   next_.OnEntryApplied();
   if (emptied_.load(std::memory_order_relaxed) && emptied_.exchange(false)) {
@@ -224,7 +224,8 @@ void Tracking::Send(const TrackedClient& client, std::span<const std::string_vie
     return;
   }
   const bool resp3 = IsResp3(*target);
-  if (!resp3 && (redirect == 0 || !target->subscribed())) return;  // it could not tell what it is
+  // A RESP2 client that is not subscribed would mistake the message for a reply.
+  if (!resp3 && (redirect == 0 || !target->subscribed())) return;
   const std::shared_ptr<connection::PushQueue> queue = target->push_queue();
   if (queue != nullptr) queue->Add(EncodeInvalidation(resp3, keys, all));
 }

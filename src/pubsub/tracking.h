@@ -1,9 +1,11 @@
-// CLIENT TRACKING: which client has read which key, and the messages that tell it of changes.
+// Implements CLIENT TRACKING: remembers which client has read which key, and sends invalidations.
 //
-// A read notes its keys while it holds their stripes, so no change is missed. The applier raises the
-// changes on every node, and each node tells its own clients; nothing is logged or sent between nodes.
-// As in Redis, a key is told of once, until the client reads it again; databases are not told apart; and
-// what a client has read stays noted after it has left, until the key changes.
+// A read registers its keys while it holds their stripes, so no change is missed. The applier
+// reports changes on every node, and each node notifies its own clients. Nothing is logged or sent
+// between nodes.
+//
+// As in Redis, a key is invalidated once until the client reads it again, databases are not
+// distinguished, and the keys of a closed client stay in the table until they change.
 #pragma once
 
 #include <array>
@@ -28,36 +30,38 @@ namespace kiwi::pubsub {
 
 struct TrackingStats {
   size_t keys = 0;
-  size_t items = 0;  // keys, once for each client that has read them
+  size_t items = 0;  // Pairs of a key and a client that has read it.
   size_t prefixes = 0;
 };
 
-// A client that is told of changes. Immutable.
+// A client that receives invalidations. Immutable.
 struct TrackedClient {
   std::shared_ptr<connection::ClientRecord> record;
   commands::TrackingOptions options;
 };
 
-// Thread-safe.
+// The class is thread-safe.
 class Tracking final : public keyspace::ChangeListener {
  public:
-  // next: is told of all changes first. Both outlive it.
+  // `next` receives each change first. Both arguments must outlive this object.
   Tracking(const connection::ClientRegistry* registry, keyspace::ChangeListener* next)
       : registry_(*registry), next_(*next) {}
 
-  // A second call for the same client replaces the first; prefixes are those to add.
+  // Registers a client, or replaces its options. `prefixes` are added to those that it has.
   void Add(const std::shared_ptr<const TrackedClient>& client,
            std::span<const std::string> prefixes) KIWI_EXCLUDES(mu_);
   void Remove(const TrackedClient& client) KIWI_EXCLUDES(mu_);
-  // The client has read the key, whose stripe is held.
+  // Tracks a key that the client has read. The caller holds the key's stripe.
   void NoteRead(uint64_t client_id, std::string_view key) KIWI_EXCLUDES(mu_);
 
-  // Forgets keys beyond the limit, and tells their readers. PushQueue::Wake is to follow. 0: no limit.
+  // Sets the size limit of the table, or 0 for none, and enforces it. Call PushQueue::Wake
+  // afterwards.
   void SetMaxKeys(size_t keys) KIWI_EXCLUDES(mu_) {
     max_keys_ = keys;
     Maintain();
   }
-  // Likewise, for keys that were noted meanwhile. Call this several times a second.
+  // Invalidates keys until the table is within its limit. Call this several times a second, and
+  // PushQueue::Wake afterwards.
   void Maintain() KIWI_EXCLUDES(mu_);
   TrackingStats stats() const KIWI_EXCLUDES(mu_);
 
@@ -68,14 +72,14 @@ class Tracking final : public keyspace::ChangeListener {
   void OnEntryApplied() override;
 
  private:
-  using Readers = std::vector<uint64_t>;  // ascending ids
+  using Readers = std::vector<uint64_t>;  // Client ids in ascending order.
   struct Part {
     mutable Mutex mu;
     std::unordered_map<std::string, Readers, StringHash, std::equal_to<>> keys KIWI_GUARDED_BY(mu);
   };
   static constexpr size_t kParts = 64;
-  // The clients of one prefix, and what they have not been told yet: keys, with the client that changed
-  // each (0: none of this node).
+  // The clients of one prefix, and its pending invalidations. `changed` maps each key to the client
+  // that changed it, or to 0 if that client is not on this node.
   struct Prefix {
     std::vector<uint64_t> clients;
     std::map<std::string, uint64_t, std::less<>> changed;
@@ -95,15 +99,15 @@ class Tracking final : public keyspace::ChangeListener {
   std::atomic<size_t> prefix_count_{0};
   std::atomic<size_t> key_count_{0};
   std::atomic<size_t> item_count_{0};
-  std::atomic<bool> emptied_{false};  // a database; clients are told at the end of the entry
-  std::atomic<bool> changed_{false};  // a key with a prefix; likewise
+  std::atomic<bool> emptied_{false};  // The current entry has emptied a database.
+  std::atomic<bool> changed_{false};  // The current entry has changed a key with a tracked prefix.
   std::array<Part, kParts> parts_;
 
   mutable SharedMutex mu_;
   std::unordered_map<uint64_t, std::shared_ptr<const TrackedClient>> clients_ KIWI_GUARDED_BY(mu_);
   std::unordered_map<std::string, Prefix, StringHash, std::equal_to<>> prefixes_
       KIWI_GUARDED_BY(mu_);
-  std::map<size_t, size_t> prefix_lengths_ KIWI_GUARDED_BY(mu_);  // length: number of prefixes
+  std::map<size_t, size_t> prefix_lengths_ KIWI_GUARDED_BY(mu_);  // Prefix counts by length.
 };
 
 }  // namespace kiwi::pubsub

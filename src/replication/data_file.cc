@@ -15,7 +15,7 @@ namespace {
 constexpr char kName[] = "replica.rdb";
 constexpr size_t kRdbPieceBytes = size_t{1} << 20;
 
-// Syncs the file, because RocksDB and LevelDB let nobody read it before that.
+// Syncs the file, because the RocksDB and LevelDB engines cannot read it before that.
 Status WriteFile(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
                  const commands::ReplicaOptions& options, storage::FileWriter& file) {
   const raft::EntryTime& clock = checkpoint.host.clock;

@@ -9,7 +9,7 @@
 
 namespace kiwi::replication {
 
-// Thread-safe.
+// The class is thread-safe.
 class DataFileMaker {
  public:
   // Removes the unfinished file of an earlier process. Both arguments must outlive this object.

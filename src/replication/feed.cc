@@ -9,7 +9,7 @@
 namespace kiwi::replication {
 namespace {
 
-// A hash that MOVE or COPY puts into another database had its times before.
+// Ignores other databases. A hash that MOVE or COPY puts there already had its expiring fields.
 bool LeavesExpiringFields(const keyspace::Db& db, std::span<const commands::ChangedKey> changes) {
   return std::ranges::any_of(changes, [&db](const commands::ChangedKey& change) {
     const keyspace::Object* const object =
@@ -44,7 +44,7 @@ void ReplicationFeed::Join(Replica replica) {
   replicas_.push_back(std::move(replica));
   followed_to_ = stream_->end();
   left_ms_ = 0;
-  sent_ = true;  // it has heard from us just now
+  sent_ = true;  // The new replica needs no ping yet.
 }
 
 void ReplicationFeed::Add(std::shared_ptr<connection::PushQueue> replica,
@@ -61,8 +61,8 @@ std::optional<commands::StreamPosition> ReplicationFeed::Start(const connection:
   const auto found = std::find_if(replicas_.begin(), replicas_.end(),
                                   [&](const Replica& r) { return r.queue.get() == &replica; });
   if (found == replicas_.end()) return std::nullopt;
-  // Entries come in order. Messages and pings before the last one that is known already are left
-  // out.
+  // Entries are in order. Drop everything up to the last entry that the RDB file contains,
+  // including messages and pings.
   const std::vector<Held> held = std::exchange(found->held, {});
   const auto known = std::find_if(held.rbegin(), held.rend(), [index](const Held& h) {
     return h.index != ReplicatedUnit::kNoIndex && h.index <= index;
@@ -84,7 +84,7 @@ bool ReplicationFeed::Resume(std::shared_ptr<connection::PushQueue> replica,
       (options.takes_field_expiry || position.offset >= stream_->field_expiry_end())) {
     missed = stream_->ReadFrom(position.offset);
   }
-  // Its queue could not take it, and it would come again and again.
+  // Refuse a gap that could overflow the replica's queue, or the replica would reconnect forever.
   const size_t limit = settings_.replica_output_limit().hard_bytes;
   if (!missed || (limit != 0 && missed->size() > limit / 2)) {
     ++counts_.partial_syncs_refused;
@@ -207,7 +207,7 @@ void ReplicationFeed::ResetCounts() {
 // --- the applier ---
 
 // A deletion never overtakes earlier commands of its record, because they may have moved the key.
-// Without any, it is sent on its own, so that expiry makes no transactions.
+// If there are none, it is sent on its own, so that expiry creates no transactions.
 void ReplicationFeed::NoteExpired(int db, std::string_view key) {
   const std::string_view command[] = {"unlink", key};
   if (noted_.size() != 0) return noted_.Add(db, command);
@@ -225,10 +225,10 @@ void ReplicationFeed::NoteExpiredFields(int db, std::string_view key,
 
 void ReplicationFeed::NoteCommand(const keyspace::Db& db,
                                   std::span<const commands::ChangedKey> changes) {
-  // The stream began while the command ran, which has noted no effects then.
+  // The stream began while the command ran, so its effects were not collected.
   if (db.access().cause->effects == nullptr) return;
   const uint64_t index = db.access().log_index;
-  // Evicted keys leave one by one as expired ones do, and not as a transaction.
+  // Evicted keys are sent one by one like expired keys, not as a transaction.
   const bool evicts = db.access().cause->command == commands::kEvictCommand;
   for (const commands::ChangedKey& change : changes.first(evicts ? changes.size() : 0))
     expired_.emplace_back(db.index(), change.key);

@@ -36,7 +36,7 @@ connection::PushMessage ReplicationStream::Add(const ReplicatedUnit& unit) {
 
 void ReplicationStream::Keep(std::string_view bytes) {
   end_ += bytes.size();
-  if (bytes.size() > backlog_bytes_) {  // the rest of it would be dropped at once
+  if (bytes.size() > backlog_bytes_) {  // Only the tail fits into the backlog.
     bytes.remove_prefix(bytes.size() - backlog_bytes_);
     blocks_.clear();
     begin_ = end_ - bytes.size();

@@ -1,10 +1,9 @@
-// What clients that replicate from this node receive: one stream of bytes, equal for all of them.
-// Its last part is kept (the backlog), so that a client whose connection broke can go on where it
-// was.
+// The byte stream that all replicas of this node receive. Its tail is kept as a backlog, so that a
+// replica can resume after its connection broke.
 //
-// Offsets count the bytes of the stream. An offset means something only together with the stream's
-// id: each node has a stream of its own, and begins a new one when nobody has followed it for a
-// while, after a restart and after a snapshot.
+// Offsets count the bytes of the stream, and are valid only together with the stream's id. Each
+// node has its own stream. It starts a new one after a restart, after a snapshot, and after a time
+// without replicas.
 #pragma once
 
 #include <cstddef>
@@ -18,14 +17,14 @@
 
 namespace kiwi::replication {
 
-// Commands that stay together.
+// Commands that are sent together.
 struct ReplicatedUnit {
   static constexpr int kAnyDb = -1;
   static constexpr uint64_t kNoIndex = UINT64_MAX;
 
-  uint64_t index = kNoIndex;  // of the log entry that caused them; none has a message, or a ping
-  int first_db = kAnyDb;      // to be selected before
-  int last_db = kAnyDb;       // selected behind
+  uint64_t index = kNoIndex;  // Their log entry, or kNoIndex for a message or a ping.
+  int first_db = kAnyDb;      // The database that the first command needs.
+  int last_db = kAnyDb;       // The database that is selected after the last command.
   std::string commands;
   bool has_field_expiry = false;  // The commands leave a hash with a field that expires.
 };
@@ -34,24 +33,23 @@ class ReplicationStream {
  public:
   static constexpr size_t kBacklogBytesMin = 16 << 10;
 
-  // With a new, random id.
+  // Starts a stream with a new random id.
   explicit ReplicationStream(size_t backlog_bytes);
 
-  const std::string& id() const { return id_; }  // 40 hexadecimal digits
+  const std::string& id() const { return id_; }  // 40 hexadecimal digits.
   uint64_t end() const { return end_; }
   uint64_t backlog_begin() const { return begin_; }
   size_t backlog_bytes() const { return backlog_bytes_; }
-  // Returns the offset behind the last unit with has_field_expiry, or 0.
+  // Returns the offset after the last unit with has_field_expiry, or 0.
   uint64_t field_expiry_end() const { return field_expiry_end_; }
-  // Takes effect with what comes next.
+  // Takes effect with the next unit.
   void SetBacklogBytes(size_t bytes);
 
-  // Returns what was added: the commands, with a SELECT before them if need be.
+  // Appends a unit, preceded by a SELECT if needed, and returns the appended bytes.
   connection::PushMessage Add(const ReplicatedUnit& unit);
-  // The next unit names its database, whatever is selected: some client may begin there.
+  // Makes the next unit begin with a SELECT, so that a replica can start there.
   void SelectAnew() { selected_ = ReplicatedUnit::kAnyDb; }
-  // Returns all from `offset` to the end. Nothing if that is not kept, or the stream has not come
-  // so far.
+  // Returns the bytes from `offset` to the end, or nullopt if `offset` is outside the backlog.
   std::optional<std::string> ReadFrom(uint64_t offset) const;
 
  private:
@@ -62,9 +60,8 @@ class ReplicationStream {
   int selected_ = ReplicatedUnit::kAnyDb;
   uint64_t end_ = 0;
   uint64_t field_expiry_end_ = 0;
-  uint64_t begin_ = 0;  // of blocks_
-  std::deque<std::string>
-      blocks_;  // each but the last has kBlockBytes; together at least backlog_bytes_
+  uint64_t begin_ = 0;              // The offset of the first block.
+  std::deque<std::string> blocks_;  // The backlog. All blocks but the last hold kBlockBytes.
 };
 
 }  // namespace kiwi::replication

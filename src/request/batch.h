@@ -64,8 +64,8 @@ inline uint64_t GuardDigest(uint64_t user_digest, uint64_t slots_version) {
   return user_digest + slots_version;
 }
 
-// Tells the batch runner how to continue. After any step but kDone, the request that `Pass::next`
-// names runs from its start later.
+// The batch runner's next move. After any step but kDone, the request at `Pass::next` runs again
+// from its start.
 enum class Step : uint8_t {
   kDone,          // The request is answered, or the applier will answer it.
   kEndPass,       // The pass's writes must be applied and its replies sent first.
@@ -76,64 +76,65 @@ enum class Step : uint8_t {
   kBlocked,       // The client waits, and another thread may own the batch already.
 };
 
-// Says why the reads of a batch may run on this node. With kNone they may not run. With kWeak the
-// connection accepts stale data. With kQuorum and kLease, a quorum or the leader's lease proves
-// that the reads see all acknowledged writes.
+// The grounds on which a batch may read on this node. kNone: no grounds yet. kWeak: the connection
+// accepts stale data. kQuorum and kLease: a quorum or the leader's lease proves that the reads see
+// all acknowledged writes.
 enum class ReadGrant : uint8_t { kNone, kWeak, kQuorum, kLease };
 
-// Tells whether a batch waits for the confirmation of a provisional login that it can do without.
+// The state of a wait for the confirmation of a provisional login. The batch goes on unconfirmed if
+// the wait fails.
 enum class LoginWait : uint8_t { kNone, kWaiting, kGivenUp };
 
-// The loop writes this when it submits a pass. The batch runner asks the circuit breaker again when
-// it takes the pass from the queue.
+// Set by the session when it submits a pass. Admission asks the circuit breaker again when the pass
+// leaves the queue.
 struct Submission {
   int64_t since_ns = 0;
   bool timed = false;  // The response time is measured.
-  // The circuit breaker uses the following fields.
+  // Circuit breaker state.
   bool judged = false;   // The breaker counts the outcome of the pass.
   bool refused = false;  // Requests on the keyspace are answered with -TRYAGAIN.
   bool probe = false;
 };
 
-// Tracks the execution of a batch. The batch runner writes the fields, unless a comment names the
-// applier.
+// The progress of a batch. The batch runner writes the fields, unless a comment names the applier.
 struct Pass {
   // --- the current pass, which covers the requests [begin, next) ---
   size_t begin = 0;
-  size_t next = 0;  // This is the first request that has not been executed.
-  // The applier advances this index over the requests, and then past `next` over `removals`.
+  size_t next = 0;  // The first request that has not been executed.
+  // The applier's cursor. It runs over the requests, and then past `next` over `removals`.
   size_t applied = 0;
   size_t attached_reads = 0;
-  size_t small_calls = 0;  // Counts calls that are not flagged fast but work on small values.
+  size_t small_calls = 0;  // Calls that are not flagged fast but work on small values.
   size_t small_end = 0;    // The writes before this request are known to make no value large.
   bool slow = false;       // Applying the pass may take long.
-  // The applier sets this if the command of a blocked client found nothing to pop.
+  // Set by the applier if the command of a blocked client found nothing to pop.
   bool found_nothing = false;
-  // The applier sets this if the pop failed on one key. The command then checks its keys
-  // before it fails or blocks again.
+  // Set by the applier if the pop failed on one key. The command then checks its keys before it
+  // fails or blocks again.
   bool retry_keys = false;
-  std::string encoded;  // Holds the records for the log.
-  std::string side;     // Holds replies that were produced before an earlier write was applied.
-  uint64_t user_digest = 0;  // The guard at the start of `encoded` demands it.
-  // The slot states had this version before the first request was admitted. The guard demands it too.
+  std::string encoded;       // The records for the log.
+  std::string side;          // Replies that must wait for those of earlier writes.
+  uint64_t user_digest = 0;  // The digest that the guard of `encoded` demands.
+  // The version of the slot states before the first request was admitted. The guard also demands
+  // it.
   uint64_t slots_version = 0;
   bool skipped = false;  // All nodes have skipped the records, which wait to be proposed again.
-  // The last records of the pass remove these expired keys before the next request runs.
+  // Expired keys that the last records of the pass remove before the next request runs.
   std::vector<Removal> removals;
-  // Describes the pass's share of the memory budget, in bytes. The pass has `taken` bytes from the
-  // budget. Its writes may add `growth` bytes, and `left` bytes are still unassigned.
+  // The pass's share of the memory budget, in bytes: `taken` from the budget in total, `growth`
+  // assigned to its writes, and `left` not yet assigned.
   struct Reservation {
     uint64_t taken = 0;
     uint64_t left = 0;
     uint64_t growth = 0;
-    uint64_t overshoot = 0;   // The writes may exceed maxmemory by this much.
+    uint64_t overshoot = 0;   // How far the writes may exceed maxmemory.
     bool awaited = false;     // The pass only waits for memory for the next request.
     bool incomplete = false;  // A script of the pass may add more than the pass has taken.
   };
   Reservation reservation;
   LapTimer timer;
-  // Points to the batch whose write woke clients, and is shared by that batch and theirs. The last
-  // owner completes it, so its client sees the elements gone, as in Redis.
+  // The batch whose write woke blocked clients, shared between that batch and theirs. The last
+  // owner completes it, so the writer's client sees the elements gone, as in Redis.
   std::shared_ptr<Batch> held_reply;
 
   // --- for the rest of the batch ---
@@ -143,17 +144,17 @@ struct Pass {
   bool reads_refused = false;     // The freshness of this node's data was not confirmed in time.
   bool awaited_replicas = false;  // The next request is a WAIT that has finished waiting.
   bool met_handover = false;      // A request has had to wait for its slot.
-  uint64_t given_up_slots_version = 0;  // The batch has waited in vain for these states to change.
+  uint64_t given_up_slots_version = 0;  // The slot states on which a wait has timed out.
 
   bool gave_up_on_slots() const { return given_up_slots_version == slots_version; }
   void Begin();  // Resets the state for the next pass.
   void Clear();  // Resets the state for the next batch.
 };
 
-// Carries the result of a pass to the session. The batch runner writes it first, then the applier.
+// The result of a pass, for the session. The batch runner writes it first, then the applier.
 struct PassOutcome {
-  std::string replies;  // The loop sends these replies, which are in request order.
-  // A worker writes these parts of the replies after the pass, without holding locks.
+  std::string replies;  // In request order.
+  // Reply data that a worker writes after the pass, without holding locks.
   commands::DeferredReply deferred{MayBlock::kYes};
   BatchEnd end = BatchEnd::kDone;
   PassTimes times;  // `dequeued` is set if the pass is timed or traced, the rest if it is sampled.
@@ -169,21 +170,21 @@ class Batch : public runtime::Task,
   explicit Batch(SessionState* session) : session_(*session) {}
 
   Requests requests;
-  TraceId trace_id;  // This is null unless the client traces its requests, or the batch has a span.
+  TraceId trace_id;                   // Null unless the batch is traced or sampled for a span.
   std::unique_ptr<RequestSpan> span;  // This is null unless the batch is sampled for export.
-  WatchedBatch watched;               // Only the loop uses this field, whoever owns the batch.
+  WatchedBatch watched;  // Belongs to the loop, even while another thread owns the batch.
   Submission submission;
   Pass pass;
-  BlockedWait wait;  // Describes the wait of the next request, if it blocks.
-  // Holds the large arguments of the request `large_request`. It is null if no request has any.
+  BlockedWait wait;  // The wait of the next request, if it blocks.
+  // The large arguments of the request at `large_request`, or null.
   std::shared_ptr<LargeArgs> large_args;
   size_t large_request = 0;
   PassOutcome outcome;
 
   // Empties the batch. The session calls this before it parses the next requests.
   void Reset();
-  // Discards the state of the last pass and returns the current time in Ticks. The batch runner
-  // calls this before the next request runs, with the present version of the slot states.
+  // Discards the state of the last pass, and returns the current time in Ticks. `slots_version` is
+  // the current version of the slot states.
   uint64_t BeginPass(uint64_t slots_version);
   // Reports a failed request to the span of the batch, if there is one.
   void NoteError(std::string_view error) const {
@@ -192,8 +193,8 @@ class Batch : public runtime::Task,
   bool has_pending_writes() const { return !pass.encoded.empty(); }
   // Returns the buffer for the pass's next record. The records begin with a guard for the session's user.
   std::string* NextRecord();
-  // Starts the records anew, with a guard that demands this digest of the session's user, and the
-  // pass's version of the slot states.
+  // Discards the records and writes a new guard, which demands `user_digest` and the pass's version
+  // of the slot states.
   void BeginRecords(uint64_t user_digest);
   // Appends the records for `pass.removals`.
   void AppendRemovals();
@@ -248,7 +249,8 @@ class Batch : public runtime::Task,
 
   // --- raft::Proposal ---
   std::string_view records() const final { return pass.encoded; }
-  // The write of a client that has left could swallow an element, or overwrite what the client wrote after reconnecting.
+  // A write is not retried after its client has left. It could pop an element that nobody receives,
+  // or overwrite what the client wrote after reconnecting.
   bool WantsRetry() const final {
     return !session_.closed() && !session_.input_ended() && !session_.killed();
   }

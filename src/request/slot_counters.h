@@ -11,8 +11,8 @@
 
 namespace kiwi::request {
 
-// The class is thread-safe. It allocates its 384 KB when it is first enabled. From then on it keeps its counts
-// while it is disabled, as Valkey does.
+// The class is thread-safe. It allocates its 384 KB when first enabled, and keeps its counts while
+// disabled, as Valkey does.
 class SlotCounters {
  public:
   SlotCounters() = default;
@@ -38,7 +38,7 @@ class SlotCounters {
   using Table = std::array<Cell, kSlotCount>;
 
   std::atomic<bool> enabled_{false};
-  std::atomic<Table*> table_{nullptr};  // It is set once, and owned.
+  std::atomic<Table*> table_{nullptr};  // Owned; set once.
 };
 
 }  // namespace kiwi::request

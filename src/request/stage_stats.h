@@ -9,9 +9,9 @@
 //   apply    ends when all replies are ready. For a pass without writes, this is its execution.
 //   reply    ends when the connection's loop has put the replies into the output buffer.
 //
-// One batch in sixteen is timed (request/session/session.cc). Each of its commands counts once in
-// each stage. Passes that only read are also recorded by their ReadKind. The connection's loop
-// records the times in its own block.
+// One batch in sixteen is timed (request/tracing.h). Each of its commands counts once in each
+// stage. Passes that only read are also recorded by their ReadKind. The connection's loop records
+// the times in its own block.
 #pragma once
 
 #include <array>
@@ -34,16 +34,16 @@ inline constexpr size_t kStageCount = 7;
 inline constexpr std::array<std::string_view, kStageCount> kStageNames = {
     "parse", "queue", "propose", "fsync", "commit", "apply", "reply"};
 
-// Classifies reads by consistency. Linearizable reads are split by their proof of freshness.
+// The consistency of a read. Linearizable reads are split by their proof of freshness.
 enum class ReadKind : uint8_t { kLease, kReadIndex, kBounded, kAny };
 inline constexpr size_t kReadKinds = 4;
 inline constexpr std::array<std::string_view, kReadKinds> kReadKindNames = {"lease", "read_index",
                                                                             "bounded", "any"};
 
-// Holds the timestamps of one pass, in Ticks. A timestamp is 0 if the pass skipped that stage.
+// The timestamps of one pass, in Ticks. A timestamp is 0 if the pass skipped that stage.
 struct PassTimes {
   bool sampled = false;
-  uint64_t begun = 0;  // Parsing began at this time. Only a batch's first pass sets it.
+  uint64_t begun = 0;  // The start of parsing. Only a batch's first pass sets it.
   uint64_t submitted = 0;
   uint64_t dequeued = 0;
   uint64_t completed = 0;
@@ -52,7 +52,7 @@ struct PassTimes {
   void NextPass() { begun = submitted = dequeued = completed = 0, log = {}; }
 };
 
-// Holds the duration of each stage, or -1 for a skipped stage. The stages add up to the total.
+// The duration of each stage, or -1 for a skipped stage. The stages add up to the total.
 struct StageDurations {
   std::array<int64_t, kStageCount> ns;
   uint64_t total_ns = 0;
@@ -81,7 +81,7 @@ class StageBlock {
   std::array<Cells, runtime::kPriorityCount> batches_;
   std::array<Cell, runtime::kPriorityCount> totals_;
   std::array<Cell, kReadKinds> reads_;
-  // The index is the command id. Cells are allocated on first use.
+  // Indexed by command id, and allocated on first use.
   std::vector<std::atomic<Cells*>> commands_;
   std::vector<std::unique_ptr<Cells>> owned_;
 };
@@ -102,7 +102,7 @@ class StageStats {
   struct Totals {
     std::array<Sums, runtime::kPriorityCount> batches;
     std::array<metrics::HistogramSum, runtime::kPriorityCount> totals;
-    std::vector<Sums> commands;  // The index is the command id. Unused commands have empty sums.
+    std::vector<Sums> commands;  // Indexed by command id. Unused commands have empty sums.
   };
   Totals Sum() const;
   using Reads = std::array<metrics::HistogramSum, kReadKinds>;

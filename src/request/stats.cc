@@ -22,7 +22,7 @@ StatsBlock::Buckets* StatsBlock::MakeBuckets(Cell& cell) {
 void StatsBlock::RecordError(std::string_view reply) {
   Add(Counter::kErrorReplies);
   if (!reply.empty() && reply.front() == '-') reply.remove_prefix(1);
-  // Scripts choose their own codes. A long first word is no code, as in Valkey.
+  // Scripts choose their own codes. As in Valkey, a long first word does not count as a code.
   constexpr size_t kCodeBytesMax = 30;
   const std::string_view head = reply.substr(0, kCodeBytesMax + 1);
   const std::string_view word = head.substr(0, head.find_first_of(" \r\n"));
@@ -44,7 +44,7 @@ struct Stats::Sums {
     uint64_t nanoseconds = 0;
     uint64_t rejected = 0;
     uint64_t failed = 0;
-    std::vector<uint64_t> buckets;  // This is empty or has kBuckets elements.
+    std::vector<uint64_t> buckets;  // Empty, or kBuckets elements.
   };
   std::array<uint64_t, kCounterCount> counters{};
   std::vector<Command> commands;

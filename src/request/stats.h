@@ -39,8 +39,8 @@ enum class Counter : uint8_t {
   kInputLimitCloses,
   kOutputLimitCloses,
   kStaleReadsRefused,
-  kRequests,  // Counts Critical requests. One counter for each further priority follows.
-  // This must stay last, because kCounterCount depends on it.
+  kRequests,  // Critical requests. One counter for each lower priority follows.
+  // Must stay last, because kCounterCount depends on it.
   kRequestsOfLow = kRequests + static_cast<uint8_t>(runtime::Priority::kLow),
 };
 inline constexpr size_t kCounterCount = static_cast<size_t>(Counter::kRequestsOfLow) + 1;
@@ -49,7 +49,7 @@ constexpr Counter RequestsOf(runtime::Priority priority) {
                               static_cast<uint8_t>(priority));
 }
 
-// Holds the counters of one thread. Only that thread may call the methods.
+// The counters of one thread. Only that thread may call the methods.
 class StatsBlock {
  public:
   // `tracking` says whether durations go into histograms. It must outlive the block.
@@ -90,7 +90,7 @@ class StatsBlock {
     std::atomic<uint64_t> nanoseconds{0};
     std::atomic<uint64_t> rejected{0};
     std::atomic<uint64_t> failed{0};
-    // The first call allocates the buckets, which live as long as the block.
+    // Allocated by the first call, and kept as long as the block.
     std::atomic<Buckets*> buckets{nullptr};
   };
 
@@ -98,7 +98,7 @@ class StatsBlock {
 
   alignas(64) std::array<std::atomic<uint64_t>, kCounterCount> counters_{};
   const std::atomic<bool>* const tracking_;
-  std::vector<Cell> cells_;  // The index is the command id.
+  std::vector<Cell> cells_;  // Indexed by command id.
   std::vector<std::unique_ptr<Buckets>> owned_buckets_;
   mutable Mutex errors_mu_;
   std::map<std::string, uint64_t, std::less<>> errors_ KIWI_GUARDED_BY(errors_mu_);
@@ -113,22 +113,21 @@ class Stats {
   StatsBlock& Local() { return blocks_.Local(); }  // Returns the block of the calling thread.
   SlotCounters& slots() { return slots_; }
 
-  // These methods count from the last Reset. The SinceStart variants ignore resets, so their values
-  // never decrease.
+  // Totals since the last Reset. The SinceStart variants ignore resets, so they never decrease.
   uint64_t Total(Counter counter) const;
   uint64_t SinceStart(Counter counter) const;
   // Returns the commands that were called or rejected, ordered by id.
   std::vector<commands::CommandStats> Commands() const;
   std::vector<commands::CommandStats> CommandsSinceStart() const;
   std::vector<commands::ErrorStats> ErrorsSinceStart() const;
-  std::vector<commands::ErrorStats> Errors() const;  // The result is ordered by error code.
+  std::vector<commands::ErrorStats> Errors() const;  // Ordered by error code.
   std::vector<commands::CommandHistogram> Histograms() const;
   // Returns latencies of all commands that were called, at the percentages of
   // SetLatencyPercentiles.
   std::vector<commands::CommandPercentiles> LatencyPercentiles() const;
   void Reset();  // Implements CONFIG RESETSTAT.
 
-  // These methods apply the options latency-tracking and latency-tracking-info-percentiles.
+  // Setters for the options latency-tracking and latency-tracking-info-percentiles.
   void SetLatencyTracking(bool on);
   void SetLatencyPercentiles(std::vector<double> percents);
 

@@ -126,7 +126,8 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   return std::nullopt;
 }
 
-// An election or a restart is no outage. The request waits it out as a read of a plain client does.
+// Applies the redirects of cluster mode. An election or a restart is not an outage, so the request
+// waits for its end, as a read outside cluster mode does.
 std::optional<Step> Admission::Place(Batch& batch, Request& request) {
   using Wait = Placement::Wait;
   const Command& command = *request.command;
@@ -144,7 +145,7 @@ std::optional<Step> Admission::Place(Batch& batch, Request& request) {
   return std::nullopt;
 }
 
-// Returns true until a node that has started has caught up once.
+// Returns true until the node has caught up for the first time since its start.
 bool Admission::MayLackSlotMap() const {
   return gate_->open() && !node_->ReadAllowed() &&
          !node_->FreshWithin(std::numeric_limits<int64_t>::max());

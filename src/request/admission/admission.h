@@ -26,7 +26,7 @@ namespace kiwi::request {
 // The class is thread-safe. Only the owner of a batch may pass it in.
 class Admission {
  public:
-  // These reasons refuse the writes of clients. They do not stop the server's own writes.
+  // Reasons to refuse the writes of clients. They do not stop the server's own writes.
   enum NoWrites : uint8_t { kReadOnly = 1, kFewReplicas = 2, kDisputed = 4 };
 
   // The collaborators must outlive every call. `redirect` is null unless cluster-enabled is set.
@@ -53,9 +53,9 @@ class Admission {
   std::optional<Step> AdmitWrite(Batch& batch, Request& request);
   // Returns the error with which AdmitWrite would reject the request now, or an empty string.
   std::string_view WriteError(const Request& request, bool adds_data = true) const;
-  // Returns false if Admit would send the batch's blocked command elsewhere. Neither method takes a lock.
+  // Returns false if Admit would refuse or redirect the batch's blocked command. Takes no lock.
   bool Serves(const Batch& batch) const;
-  // Returns true if Serves holds for all batches.
+  // Returns true if Serves holds for all batches. Takes no lock.
   bool ServesAll() const { return gate_->open() && (!cluster_enabled() || node_->is_leader()); }
   // Checks that the request fits into one log record after `used_bytes`, so that all nodes accept it.
   std::optional<Step> AdmitSize(Batch& batch, Request& request, size_t used_bytes);

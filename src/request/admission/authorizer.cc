@@ -107,7 +107,8 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
   }
   if (!sensitive || !batch.session().provisional()) return std::nullopt;
   batch.session().NoteUnconfirmedAccess();
-  // A change of users since the check has missed that note, so the next pass checks again.
+  // A change of users just before the flag was set has not closed this connection, so the next pass
+  // checks again.
   if (!batch.session().user_is_current()) return Step::kEndPass;
   return std::nullopt;
 }

@@ -1,17 +1,17 @@
 // Decides whether a connection's user may run a command, although this node's users may be stale.
 //
-// Every login is provisional at first, also the implicit one as the default user. The session checks
-// it again whenever users change. It is confirmed once this node has seen all changes that were
-// acknowledged before it. Until then, the connection may do the following:
+// Every login is provisional at first, including the implicit one as the default user, and is
+// checked again whenever users change. It is confirmed once this node has seen all changes that
+// were acknowledged before it. Until then these rules apply:
 //
-// - It may always run commands that reveal no data.
-// - It may run nothing else but the recovery commands before the node has caught up after its start,
-//   or while its shard has not checked in.
-// - Later, it may read and write. A write is guarded by its user's record (raft::Guard), and a
+// - Commands that reveal no data always run.
+// - Until the node has caught up after its start and its shard has checked in, only the recovery
+//   commands run besides those.
+// - After that, reads and writes run. A write is guarded by its user's record (raft::Guard), and a
 //   linearizable read confirms the login first. A weak read shows only data from a log position at
 //   which the login was valid.
-// - Other commands, and the recovery commands, wait for the confirmation. They run without it if the
-//   node is cut off or far behind, so that operators can still work on it.
+// - Other commands, including the recovery commands, wait for the confirmation. They run without it
+//   if the node is cut off or far behind, so that operators can still work on it.
 //
 // The last rule also holds after the confirmation, because the user may have lost a right since. Only
 // the default user is exempt, as long as it has all permissions.
@@ -47,12 +47,12 @@ class Authorizer {
   // request may go on, or else the pass's next step.
   std::optional<Step> AwaitCurrentUsers(Batch& batch, Request& request);
 
-  // These methods return the text of an error, or an empty string. CheckLogin comes first, because
-  // it updates the session's user.
+  // The checks return the text of an error, or an empty string. Call CheckLogin first, because it
+  // updates the session's user.
   static std::string CheckLogin(SessionState& session, const commands::Command& command);
   std::string CheckPermissions(SessionState& session, const commands::Command& command,
                                commands::Args args, int db, bool in_multi);
-  // Makes both checks again for a command that was admitted before its user changed.
+  // Repeats both checks for a command that was admitted before its user changed.
   std::string Recheck(SessionState& session, const commands::Command& command, commands::Args args,
                       int db);
 

@@ -1,6 +1,6 @@
-// Wraps runtime/circuit_breaker.h for the running server. The class is thread-safe, and a check
-// costs one relaxed load while all levels are closed. The loops report the outcomes
-// (breaker_watch.h).
+// Connects the circuit breaker (runtime/circuit_breaker.h) to the request path. Breaker is shared
+// by all threads, and a check costs one relaxed load while all levels are closed. Each net loop has
+// a BreakerWatch that reports the outcomes of its batches.
 #pragma once
 
 #include <array>
@@ -16,26 +16,26 @@ namespace kiwi::request {
 
 struct BreakerSettings {
   runtime::BreakerOptions circuit;
-  // These limits are indexed by priority, and have no effect for Critical. Both start when a batch
-  // is queued. timeout_ms ends at its replies, and queue_deadline_ms at the start of its execution.
+  // Limits by priority, without effect for Critical. Both start when a batch is queued. timeout_ms
+  // ends at its replies, and queue_deadline_ms at the start of its execution.
   std::array<int64_t, runtime::kPriorityCount> timeout_ms = {0, 30'000, 20'000, 10'000};
   std::array<int64_t, runtime::kPriorityCount> queue_deadline_ms = {0, 20'000, 10'000, 5'000};
 };
 
-// Describes the breaker's state for INFO and the metrics.
+// The breaker's state, for INFO and the metrics.
 struct BreakerStatus {
   struct Level {
     runtime::BreakerState state = runtime::BreakerState::kClosed;
-    uint64_t opened = 0;            // The level has opened this many times.
-    uint64_t refused = 0;           // Counts the requests answered with -TRYAGAIN.
-    runtime::BreakerCounts totals;  // Counts since the server started.
-    runtime::BreakerCounts window;  // Counts within the current window.
+    uint64_t opened = 0;            // How often the level has opened.
+    uint64_t refused = 0;           // Requests answered with -TRYAGAIN.
+    runtime::BreakerCounts totals;  // Since the server started.
+    runtime::BreakerCounts window;  // Within the current window.
   };
   bool enabled = false;
-  // This is monotonic time, like the times of the transitions.
+  // Monotonic, like the times of the transitions.
   int64_t now_ms = 0;
-  std::array<Level, runtime::kPriorityCount> levels;   // The index is the priority.
-  std::deque<runtime::BreakerTransition> transitions;  // The newest comes last.
+  std::array<Level, runtime::kPriorityCount> levels;   // Indexed by priority.
+  std::deque<runtime::BreakerTransition> transitions;  // Oldest first.
 };
 
 class Breaker {
@@ -59,7 +59,8 @@ class Breaker {
     return queue_deadline_ns_[static_cast<size_t>(level)].load(std::memory_order_relaxed);
   }
 
-  // Call this while the node knows no leader. A batch that was under way then may be slow without any overload.
+  // Call this while the node knows no leader. An election delays batches without any overload, so
+  // their timeouts do not count.
   void NoteLeaderless(int64_t now_ns) { leaderless_ns_.store(now_ns, std::memory_order_relaxed); }
   bool WasLeaderlessSince(int64_t since_ns) const {
     return leaderless_ns_.load(std::memory_order_relaxed) > since_ns;
@@ -87,7 +88,7 @@ class Breaker {
   void StoreLimits(const BreakerSettings& settings);
   void Publish() KIWI_REQUIRES(mu_);
 
-  std::atomic<uint32_t> states_{0};  // Each level takes two bits.
+  std::atomic<uint32_t> states_{0};  // Two bits per level.
   std::atomic<bool> enabled_{false};
   std::atomic<int64_t> leaderless_ns_{0};
   std::array<std::atomic<int64_t>, runtime::kPriorityCount> timeout_ns_{};

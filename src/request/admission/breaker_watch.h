@@ -15,21 +15,21 @@ namespace kiwi::request {
 
 // Links a batch into the watch list of its loop. Only that loop uses it.
 struct WatchedBatch {
-  WatchedBatch* older = nullptr;  // This is null while the batch is not watched.
+  WatchedBatch* older = nullptr;  // Null while the batch is not watched.
   WatchedBatch* newer = nullptr;
   int64_t since_ns = 0;
   runtime::Priority level = runtime::Priority::kNormal;
-  uint64_t probe = 0;  // Identifies the probe of a half-open breaker, or is 0 for other batches.
+  uint64_t probe = 0;  // The id of a half-open breaker's probe, or 0 for other batches.
 
   bool watched() const { return older != nullptr; }
 };
 
 // The result of a batch or of one of its passes.
 enum class BatchEnd : uint8_t {
-  kDone,  // This counts as a success unless the batch timed out.
+  kDone,  // A success, unless the batch timed out.
   kStorageError,
   kQueuedTooLong,  // The batch missed its queue deadline but was still executed.
-  kProvedNothing,  // This is not counted. The batch was refused, paused or had no leader.
+  kProvedNothing,  // Not counted: the batch was refused, paused or had no leader.
 };
 
 // Only the loop's thread may use this class. All times are monotonic.
@@ -53,9 +53,9 @@ class BreakerWatch {
   void EndProbe(WatchedBatch& batch, Breaker::ProbeResult result, int64_t now_ns);
 
   Breaker* const breaker_;
-  // Each element is the sentinel of a circular list. Its `newer` is the level's oldest batch.
+  // The sentinels of one circular list per level. A sentinel's `newer` is the oldest batch.
   std::array<WatchedBatch, runtime::kPriorityCount> levels_;
-  // Sweep has not yet reported these counts.
+  // Counts that Sweep has not reported yet.
   std::array<runtime::BreakerCounts, runtime::kPriorityCount> counts_;
 };
 

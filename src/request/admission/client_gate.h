@@ -1,6 +1,6 @@
-// The gate refuses commands while the node is in one of the states of identity/view.h. As in Redis, it lets
-// commands that need no data pass (INFO, RAFT.STATUS …). These are the commands flagged `loading`, or `stale` on a barred
-// node. The authorizer may still refuse them.
+// The gate refuses commands while the node is not serving (identity/condition.h). As in Redis,
+// commands that need no data pass, such as INFO and RAFT.STATUS: those flagged `loading`, or
+// `stale` on a barred node. The authorizer may still refuse them.
 #pragma once
 
 #include <array>
@@ -17,19 +17,21 @@ namespace kiwi::request {
 // The class is thread-safe.
 class ClientGate {
  public:
-  // Each of these parts may keep the gate closed.
+  // The subsystems that can close the gate.
   enum Source : uint8_t { kIdentity, kShard, kPoison, kDivergence, kSources };
 
-  // A default Condition withdraws the source's objection.
+  // Sets the source's condition. A default Condition means that the source no longer closes the
+  // gate.
   void Set(Source source, const identity::Condition& condition) KIWI_EXCLUDES(mu_);
-  // Returns the condition with the gravest state.
+  // Returns the most severe condition of all sources.
   identity::Condition condition() const KIWI_EXCLUDES(mu_);
   identity::State state() const { return state_.load(std::memory_order_relaxed); }
   bool open() const { return state() == identity::State::kServing; }
   bool barred() const { return state() == identity::State::kBarred; }
-  // Returns false while kShard objects. The whole group may then be an older copy, with users that were deleted.
+  // Returns false while kShard closes the gate. The whole shard may then be an old copy that still
+  // has deleted users.
   bool checked_in() const { return checked_in_.load(std::memory_order_relaxed); }
-  // Returns true if waiting will not help, so that a client had better look for another node.
+  // Returns true if waiting will not help, so a client should try another node.
   bool hopeless() const { return state() >= identity::State::kBehind; }
 
   // Returns true if the closed gate refuses the command. Call this only if open() is false.

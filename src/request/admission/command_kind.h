@@ -1,4 +1,5 @@
-// Tells which commands a net loop may run itself, and which the circuit breaker guards.
+// Classifies calls for the request path: which a net loop may run itself, which count as writes,
+// and which the circuit breaker guards.
 #pragma once
 
 #include <cstddef>
@@ -9,8 +10,8 @@
 
 namespace kiwi::request {
 
-// Returns true if Redis flags the command as a write. Scripts and SCRIPT LOAD also go through the log, but a node that
-// refuses writes still runs them.
+// Returns true if Redis flags the command as a write. Scripts and SCRIPT LOAD also go through the
+// log, but a node that refuses writes still runs them.
 inline bool IsDataWrite(const commands::Command& command) {
   return command.Is(commands::kWrite) && !command.Is(commands::kLogged);
 }
@@ -24,9 +25,9 @@ inline bool IsFast(const commands::Command& command, commands::Args args) {
 }
 
 // Returns true if a net loop may begin the call even if it is not fast. The loop then logs a write,
-// checks whether the client must block, or runs a call on small values (small_values.h), and leaves
-// the rest to a worker. As a result, nearly all writes and waits of different clients take effect
-// in order of arrival. Scripts and MIGRATE are excluded because they do more work up front.
+// checks whether the client must block, or runs a call on small values (NamesSmallValues), and
+// leaves the rest to a worker. As a result, nearly all writes and waits of different clients take
+// effect in order of arrival. Scripts and MIGRATE are excluded because they do more work up front.
 inline bool IsBegunByLoop(const commands::Command& command, commands::Args args) {
   if (args.size() > kFewArguments || !commands::CommandTable::ArityOk(command, args.size()))
     return false;

@@ -18,7 +18,7 @@ class Breaker;
 
 struct SubmitResult {
   bool paused = false;                                // CLIENT PAUSE holds the batch back.
-  runtime::WaitTicket ticket = runtime::kDidNotWait;  // It is set if the batch's level was full.
+  runtime::WaitTicket ticket = runtime::kDidNotWait;  // Set if the batch's level was full.
 };
 
 // The class is thread-safe.
@@ -51,7 +51,7 @@ class Dispatcher {
   void EndPauseInTime(int64_t now_ms);
   // Returns true during a pause. This node then neither deletes expired keys nor evicts keys.
   bool paused() const { return pause_until_ms_.load(std::memory_order_relaxed) != 0; }
-  // These two methods describe the pause, if there is one.
+  // The end and the mode of the current pause, if there is one.
   int64_t pause_until_ms() const { return pause_until_ms_; }
   commands::PauseMode pause_mode() const {
     return pause_all_ ? commands::PauseMode::kAll : commands::PauseMode::kWrites;
@@ -81,7 +81,7 @@ class Dispatcher {
   std::atomic<size_t> under_way_{0};
   std::atomic<bool> inline_execution_{true};
   std::atomic<bool> draining_{false};
-  std::atomic<int64_t> pause_until_ms_{0};  // This is 0 while there is no pause.
+  std::atomic<int64_t> pause_until_ms_{0};  // 0 while there is no pause.
   std::atomic<bool> pause_all_{false};
 };
 

@@ -28,7 +28,8 @@ inline constexpr std::string_view kFewReplicasError =
 inline constexpr std::string_view kOutOfMemoryError =
     "OOM command not allowed when used memory > 'maxmemory'.";
 
-// Client libraries know LOADING from a Redis that starts, and try again. Only cluster clients know CLUSTERDOWN.
+// Client libraries retry after LOADING, which Redis sends while it starts. Only cluster clients
+// handle CLUSTERDOWN.
 inline constexpr std::string_view kBehindError =
     "LOADING This node lags too far behind the leader; use another node";
 inline constexpr std::string_view kNoLeaderError =
@@ -46,7 +47,7 @@ inline constexpr std::string_view kTooLargeError =
     "ERR A command, or a transaction with the keys it watches, may take at most 1 GB";
 static_assert(raft::kRecordBytesMax == size_t{1} << 30);
 
-// This error answers a command that would wait for locks that its own transaction holds.
+// The reply to a command that would wait for locks that its own transaction holds.
 inline constexpr std::string_view kNotInTransaction =
     "ERR Command not allowed inside a transaction";
 

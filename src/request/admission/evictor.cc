@@ -17,7 +17,8 @@ namespace {
 using keyspace::EvictionPolicy;
 using keyspace::KeyspaceOptions;
 
-// A sample spans many stripes, because a hash tag may put all cold keys into one. A draw takes about one leaf.
+// A sample spans many stripes, because a hash tag may put all cold keys into one. One draw reads
+// about one leaf of a stripe's table.
 constexpr size_t kVictimsPerSample = 64;
 constexpr size_t kKeysPerDraw = 32;
 constexpr int kDrawsPerSampleMax = keyspace::kStripeCount;
@@ -26,8 +27,8 @@ constexpr int kFruitlessSamplesMax = 16;
 constexpr int64_t kEvictNs = 1'000'000;
 constexpr uint64_t kSpareBytes = 4 << 10;
 
-// Eviction ahead of need begins at half of this distance below maxmemory, and ends at all of it. A tiny cache has none,
-// because the reservations of its writes would take most of it.
+// Returns how far below maxmemory background eviction stops. It starts at half that distance. A
+// tiny cache has no headroom, because the reservations of its writes would take most of it.
 uint64_t Headroom(uint64_t limit) {
   return limit < (1 << 20) ? 0 : std::min<uint64_t>(limit / 128, 4 << 20);
 }
@@ -130,7 +131,7 @@ Evictor::KeyTotals Evictor::CountEvictable(EvictionPolicy policy) const {
   return totals;
 }
 
-// Draws each stripe by its number of evictable keys, so that all keys have about the same chance.
+// Picks stripes in proportion to their evictable keys, so that all keys have about the same chance.
 std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy, const KeyTotals& totals,
                                                 size_t count) {
   const auto now_s = static_cast<uint32_t>(node_->ReadTime().now_ms / 1000);

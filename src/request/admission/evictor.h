@@ -1,7 +1,8 @@
 // Evicts keys to keep maxmemory, following maxmemory-policy (decision 024).
 //
-// The node that admits writes chooses the keys from the accesses that it has seen, and logs their removal, so all nodes
-// remove the same keys. A key that changes between the choice and the removal is kept.
+// The node that admits writes chooses the victims from the accesses that it has seen, and logs
+// their removal, so all nodes remove the same keys. A key that changes between the choice and the
+// removal is kept.
 #pragma once
 
 #include <array>
@@ -20,8 +21,8 @@
 
 namespace kiwi::request {
 
-// The class is thread-safe. The methods that evict may block on stripe locks, so their caller must hold none. The
-// bytes of the keys count as free at once.
+// The class is thread-safe. Eviction may block on stripe locks, so the caller must hold none. The
+// victims' bytes count as free as soon as their removal is proposed.
 class Evictor {
  public:
   using OnReply = std::function<void(const std::string& reply)>;
@@ -41,11 +42,12 @@ class Evictor {
   // Both return false unless the evictor is enabled.
   bool OverLimit() const;
   bool NearLimit() const;
-  // Evicts for a write that adds `bytes` and does not fit. If far more is missing, it stops soon after those bytes.
+  // Makes room for a write that adds `bytes`. If the data are far above the limit, it stops soon
+  // after it has freed `bytes`.
   Outcome EvictFor(uint64_t bytes);
-  // Evicts for about a millisecond, towards a mark below maxmemory. The caller is removing `expired_bytes` already.
-  // `on_reply` gets the reply of each record, on the thread that applies or fails it. Returns true if more is to be
-  // evicted. Call Node::Kick afterwards.
+  // Evicts for about a millisecond, towards a mark below maxmemory. `expired_bytes` are already
+  // being freed by expiry. `on_reply` gets the result of each record, on the thread that applies or
+  // fails it. Returns true if more must be evicted. Call Node::Kick afterwards.
   bool EvictAhead(uint64_t expired_bytes, const OnReply& on_reply);
 
  private:
@@ -54,7 +56,7 @@ class Evictor {
     uint64_t score = 0;
     uint64_t bytes = 0;
     int db = 0;
-    size_t name_begin = 0;  // In names_.
+    size_t name_begin = 0;  // An offset into names_.
     size_t name_size = 0;
   };
   // Element i is the number of evictable keys in the stripes 0 to i.
@@ -65,7 +67,8 @@ class Evictor {
   KeyTotals CountEvictable(keyspace::EvictionPolicy policy) const;
   std::vector<Candidate> Sample(keyspace::EvictionPolicy policy, const KeyTotals& totals,
                                 size_t count) KIWI_REQUIRES(mu_);
-  // Proposes to evict the worst keys of a sample, up to about `bytes_max`. Returns their bytes.
+  // Proposes to evict the highest-scoring keys of a sample, up to about `bytes_max`. Returns their
+  // size in bytes.
   uint64_t EvictWorst(keyspace::EvictionPolicy policy, const KeyTotals& totals, uint64_t bytes_max,
                       const OnReply& on_reply) KIWI_REQUIRES(mu_) KIWI_EXCLUDES(chosen_mu_);
 
@@ -79,7 +82,7 @@ class Evictor {
   Random random_ KIWI_GUARDED_BY(mu_);
   std::string names_ KIWI_GUARDED_BY(mu_);  // The keys of the last sample.
   Mutex chosen_mu_;
-  // The hashes of the keys whose eviction is under way, so that no bytes count as free twice.
+  // Hashes of the keys whose eviction is in flight, so that no bytes count as free twice.
   std::unordered_set<uint64_t> chosen_ KIWI_GUARDED_BY(chosen_mu_);
 };
 

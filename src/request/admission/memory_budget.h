@@ -24,7 +24,7 @@ class MemoryBudget {
   // Returns how many bytes must be freed, beyond the pending evictions, before Take succeeds.
   // Returns UINT64_MAX if `bytes` alone exceeds the limit.
   uint64_t Missing(uint64_t limit, uint64_t bytes) const;
-  // Returns true if Take would succeed with no other write under way.
+  // Returns true if Take would succeed with no other write in flight.
   bool FitsAlone(uint64_t limit, uint64_t bytes) const {
     return MissingBeside(limit, bytes, 0) == 0;
   }
@@ -42,8 +42,8 @@ class MemoryBudget {
   const keyspace::Keyspace* const keyspace_;
   std::atomic<uint64_t> taken_{0};
   std::atomic<uint64_t> freeing_{0};
-  // spare_ is half of the memory that Measure found free, minus the bytes taken since. It is valid
-  // only for the limit in spare_limit_.
+  // Half of the memory that Measure found free, minus the bytes taken since. Valid only for the
+  // limit in spare_limit_.
   std::atomic<int64_t> spare_{0};
   std::atomic<uint64_t> spare_limit_{0};
 };

@@ -20,7 +20,8 @@ namespace {
 
 // A pass reserves at least this many bytes at a time, and its small writes share them.
 constexpr uint64_t kReservationBytesMin = 4096;
-// A cache runs a write whose upper bound exceeds maxmemory by this much, or by maxmemory itself.
+// A cache still runs a write whose upper bound exceeds maxmemory, by up to this much or by up to
+// maxmemory, whichever is larger.
 constexpr uint64_t kBoundSlackBytesMin = 256 << 20;
 
 uint64_t AddGrowth(uint64_t a, uint64_t b) { return std::min(a, kUnknownGrowth - b) + b; }
@@ -169,7 +170,7 @@ bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth, bool paid) {
   Pass::Reservation& reservation = batch.pass.reservation;
   const uint64_t bytes = RequiredBytes(growth);
   if (const uint64_t overshoot = growth.bytes_max - bytes; overshoot != 0) {
-    // A large write needs only half of the allowance, or small ones could keep it waiting for ever.
+    // A large write needs only half of the allowance, or small writes could starve it.
     const uint64_t allowance = GrowthBytesMax();
     if (overshoot_bytes_.fetch_add(overshoot) + std::min(overshoot, allowance / 2) > allowance) {
       overshoot_bytes_ -= overshoot;
@@ -190,8 +191,9 @@ bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth, bool paid) {
   return true;
 }
 
-// Evictions can fail, and a write can add more than it has evicted. So writes pass above maxmemory only while the
-// data shrink: the ceiling begins at their size when the limit was set, and follows them down.
+// Returns true if a write that has evicted for itself may pass although the data exceed maxmemory.
+// Evictions can fail, and a write can add more than it has evicted, so this holds only while the
+// data shrink. The ceiling starts at their size when the limit was set, and follows them down.
 bool MemoryLimiter::IsBelowCeiling() {
   const uint64_t limit = limit_bytes();
   const uint64_t used = keyspace_->memory_bytes();
@@ -200,7 +202,7 @@ bool MemoryLimiter::IsBelowCeiling() {
   return used <= ceiling_bytes_;
 }
 
-// Continues Reserve for a request that does not fit now. The return value means the same as there.
+// Continues Reserve for a request that does not fit now, and returns Reserve's result.
 std::optional<Step> MemoryLimiter::EvictOrWait(Batch& batch, Request& request,
                                                const Growth& growth) {
   Release(batch);
@@ -212,8 +214,8 @@ std::optional<Step> MemoryLimiter::EvictOrWait(Batch& batch, Request& request,
   const Evictor::Outcome evicted = evictor_.EvictFor(RequiredBytes(growth));
   const bool paid = IsBelowCeiling() && evicted.bytes != 0 && !evicted.exhausted;
   if (TryReserve(batch, growth, paid)) return std::nullopt;
-  // Other writes and uploads under way may hold the memory. Their keys can be evicted once they
-  // are applied, which may have happened since the evictor looked.
+  // Other writes and uploads in flight may hold the memory. Their keys can be evicted once they are
+  // applied, which may have happened since the evictor looked.
   request.out_of_memory = evicted.exhausted && evicted.bytes == 0 &&
                           !budget_.FitsAlone(limit_bytes(), RequiredBytes(growth)) &&
                           !keyspace_->uploads().AnyActive(node_->ReadTime().now_ms) &&

@@ -3,8 +3,8 @@
 //
 // Without eviction, a write reserves the most that it can add. A cache reserves and evicts only for
 // the bytes of the arguments, because the upper bound can be far too high. A write may then
-// overshoot the limit, and eviction catches up. Further such writes wait while those under way may
-// overshoot by maxmemory in total.
+// overshoot the limit, and eviction catches up. Once the writes in flight could together overshoot
+// by as much as maxmemory, further such writes wait.
 #pragma once
 
 #include <algorithm>
@@ -26,8 +26,8 @@ namespace kiwi::request {
 // The class is thread-safe. Only the owner of a batch may pass it in.
 class MemoryLimiter {
  public:
-  // The collaborators must outlive every call.
-  // `near_limit` is called often while a cache is nearly full, and must not wait.
+  // The collaborators must outlive every call. `near_limit` is called often while a cache is nearly
+  // full, and must not block.
   MemoryLimiter(keyspace::Keyspace* keyspace, raft::Node* node, Stats* stats,
                 Evictor::Propose propose, std::function<void()> near_limit)
       : keyspace_(keyspace),
@@ -57,9 +57,9 @@ class MemoryLimiter {
 
  private:
   struct Growth {
-    uint64_t input_bytes = 0;  // This is the total length of the arguments.
-    uint64_t bytes_max = 0;    // This is an upper bound, or commands::kUnknownGrowth.
-    // The arguments ask for a value of this size, so this part of the bound is close to the truth.
+    uint64_t input_bytes = 0;  // The total length of the arguments.
+    uint64_t bytes_max = 0;    // An upper bound, or commands::kUnknownGrowth.
+    // The part of the bound that is nearly exact, because the arguments state the value's size.
     uint64_t demanded_bytes = 0;
     bool depends_on_keys = false;
   };
@@ -71,7 +71,7 @@ class MemoryLimiter {
   uint64_t RequiredBytes(const Growth& growth) const;
   // A write that can add more than this would exceed the limit even on an empty server.
   uint64_t GrowthBytesMax() const { return std::max<uint64_t>(limit_bytes(), kSmallWriteBytes); }
-  // With `paid`, keys were evicted for these very bytes, so the limit does not apply.
+  // `paid` means that keys were evicted for this very write, so the limit does not apply.
   bool TryReserve(Batch& batch, const Growth& growth, bool paid = false);
   bool IsBelowCeiling();
   std::optional<Step> EvictOrWait(Batch& batch, Request& request, const Growth& growth);
@@ -82,7 +82,7 @@ class MemoryLimiter {
   MemoryBudget budget_;
   Evictor evictor_;
   std::atomic<uint64_t> overshoot_bytes_{0};
-  // The most data beside which a write may pass after evicting for itself, and the maxmemory for which that holds.
+  // See IsBelowCeiling. The ceiling is valid only for the maxmemory in ceiling_limit_.
   std::atomic<uint64_t> ceiling_bytes_{0};
   std::atomic<uint64_t> ceiling_limit_{0};
 };

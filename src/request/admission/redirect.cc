@@ -56,7 +56,8 @@ Placement Redirect::Check(const SessionState& session, const Command& command, A
     if (!on_node.error.empty()) return on_node;
     placement.on_replica = on_node.on_replica;
   }
-  // EXEC waits for a queued command, and gives it the error of cluster mode.
+  // A queued command does not wait now. Its EXEC waits instead, and reports any error of cluster
+  // mode.
   if (session.Queues(command)) return {};
   if (const std::string_view error = ClusterModeError(command, args); !error.empty())
     return {.error = std::string(error)};

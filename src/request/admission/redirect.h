@@ -1,8 +1,9 @@
 // Refuses or redirects commands by their keys, as Redis Cluster does, if cluster-enabled is set.
 //
-// With shards, the slot states tell whether a slot is here (keyspace/slot_states.h). The leader runs
-// the commands of all slots that are here. Other nodes run no commands with keys, except reads of
-// READONLY connections. While no leader is known, those reads run only if they need not be linearizable.
+// With shards, the slot states tell whether a slot is here (keyspace/slot_states.h). The leader
+// runs the commands of all slots that are here. Other nodes run no commands with keys, except reads
+// of READONLY connections. While no leader is known, those reads run only if they need not be
+// linearizable.
 #pragma once
 
 #include <cstdint>
@@ -20,7 +21,7 @@ namespace kiwi::request {
 class QueuedCommands;
 class SessionState;
 
-// Tells where a command runs. It may go on here if it has no error and needs no wait.
+// Where a command runs. It may go on here if there is no error and no wait.
 struct Placement {
   enum class Wait : uint8_t {
     kNone,
@@ -48,20 +49,20 @@ class Redirect {
   void SetOwnerLookup(OwnerLookup lookup) { find_owner_ = std::move(lookup); }
   bool knows_shards() const { return find_owner_ != nullptr; }
 
-  // Tells whether the command may run or be queued on this node.
+  // Decides whether the command may run or be queued on this node.
   Placement Check(const SessionState& session, const commands::Command& command,
                   commands::Args args) const;
-  // Returns true if this node runs commands on the keys of its shard. It takes no lock.
+  // Returns true if this node runs commands on the keys of its shard. Takes no lock.
   bool Serves(const SessionState& session, bool write) const {
     return Serves(node_->leader(), session, write);
   }
-  // Tells whether a command that has passed Check may still run in this shard. `queue` is null
+  // Decides whether a command that has passed Check may still run in this shard. `queue` is null
   // unless the command is EXEC.
   Placement Recheck(const SessionState& session, const commands::Command& command,
                     commands::Args args, const QueuedCommands* queue) const;
 
  private:
-  // Describes the slots that a command or a transaction needs.
+  // The slots that a command or a transaction needs.
   struct Needs {
     int slot = commands::kNoSlot;
     bool any_slot = false;

@@ -54,7 +54,7 @@ bool IsNumbered(raft::RecordKind kind) {
   return kind == raft::RecordKind::kCommand || kind == raft::RecordKind::kTransaction;
 }
 
-// Returns the commands of the record at which `reader` stands.
+// Returns the commands of the reader's current record.
 std::vector<Args> CallsOf(const raft::RecordReader& reader) {
   if (reader.kind() == raft::RecordKind::kCommand) return {reader.command().args};
   const raft::TransactionRecord& transaction = reader.transaction();
@@ -215,7 +215,8 @@ Status Applier::ReplayRecord(ApplyPosition& position, std::string_view bytes) {
                                                                                : WouldWait();
 }
 
-// The checksum restarts, because entries with the checksum of a node that finished the record may follow.
+// Restarts the checksum, because later entries may carry the checksum of a node that did finish the
+// record.
 Status Applier::SkipVoided(ApplyPosition& position, std::string_view bytes) {
   const raft::RecordPosition here{.index = progress_.index, .record = position.ordinal};
   const std::vector<Args> calls = CallsOf(reader_);
@@ -532,7 +533,8 @@ bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& reque
     case RequestState::kWaiting:
       KIWI_CHECK(false, "a request of the pass was not executed");
   }
-  // A script's reply has any size. The remaining requests still run, because the other nodes apply the writes.
+  // A script's reply can have any size. The remaining requests still run, because the other nodes
+  // apply the writes.
   if (replies.size() > kFastBytes && replies.size() > session.reply_bytes_max()) [[unlikely]]
     session.OverflowReplies();
   if (request.suppressed || batch.pass.found_nothing || session.replies_overflow()) {

@@ -45,8 +45,8 @@ class TransactionRunner;
 struct Request;
 class Batch;
 
-// Returns true if the records behind the guard take effect: its user has not changed, and neither
-// have the slot states, if it demands a version of them. `slots_version` is their present version.
+// Returns true if the guarded records take effect: the guard's user has not changed, and neither
+// have the slot states, if the guard demands a version. `slots_version` is their current version.
 bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records, uint64_t slots_version);
 
 // Returns the number of commands and transactions.
@@ -81,10 +81,11 @@ class Applier final : public raft::StateMachine {
     node_id_ = self;
     forwarded_ = forwarded;
   }
-  // Leaves out this record and the rest of its entry. Only an offline replay may use this, because a
-  // node would differ from its peers.
+  // Skips the record at `position` and the rest of its entry. Only an offline replay may use this,
+  // because a node would diverge from its peers.
   void StopAt(raft::RecordPosition position) { stop_ = position; }
-  // Returns the bans as of the last entry. Any thread may call this, and it never waits for an entry.
+  // Returns the bans as of the last applied entry. Any thread may call this, and it never waits for
+  // the applier.
   commands::Bans bans() const KIWI_EXCLUDES(bans_mu_);
   ApplyWatch& watch() { return watch_; }
   // Returns the time of the last applied entry. Only the applying thread may call this.
@@ -117,7 +118,8 @@ class Applier final : public raft::StateMachine {
   // Call this after each record, which is one command, transaction or script. `cause` is the
   // record's batch, or null.
   void EndRecord(Batch* cause);
-  // Makes this node alone write a key with one of the next entries, for tests. Any thread may call this.
+  // For tests: makes only this node write a key while it applies one of the next entries. Any
+  // thread may call this.
   void PlantDivergence() { planting_ = true; }
   // Only the applying thread may use the result without a stripe lock.
   const keyspace::Records& records() const { return keyspace_->records(); }
@@ -142,12 +144,12 @@ class Applier final : public raft::StateMachine {
     int calls_ = 0;
   };
 
-  // Records the progress within the current entry, so that Apply can resume after it had to stop.
+  // The progress within the current entry, so that Apply can resume after it had to stop.
   struct Progress {
-    raft::LogIndex index = 0;  // This is 0 between entries.
+    raft::LogIndex index = 0;  // 0 between entries.
     ApplyPosition position;
-    size_t proposals = 0;  // Counts the local proposals that are completely applied.
-    size_t replayed = 0;   // Counts the bytes already replayed from the current records.
+    size_t proposals = 0;  // Local proposals that are completely applied.
+    size_t replayed = 0;   // Bytes already replayed from the current records.
   };
 
   void WritePlantedKey();
@@ -156,7 +158,7 @@ class Applier final : public raft::StateMachine {
   // Decodes and applies records. Returns kBusy if the thread would have to block and must not.
   bool ApplyOwn(ApplyPosition& position, raft::Proposal* proposal);
   Status Replay(ApplyPosition& position, std::string_view records);
-  // Applies the command or transaction at which reader_ stands, and which consists of `bytes`.
+  // Applies reader_'s current command or transaction, whose encoding is `bytes`.
   Status ReplayRecord(ApplyPosition& position, std::string_view bytes);
   Status SkipVoided(ApplyPosition& position, std::string_view bytes);
   void RefreshBans() KIWI_EXCLUDES(bans_mu_);
@@ -167,7 +169,7 @@ class Applier final : public raft::StateMachine {
   bool MustLeave() const { return may_block_ == MayBlock::kNo && checkpointer_->FallsBehind(); }
   // Returns null if the command cannot run. It then has no effect on any node.
   const commands::Command* FindWrite(const raft::CommandRecord& record) const;
-  // Returns a writer for a reply that no client of this node reads. It leaves out what is large.
+  // Returns a writer for a reply that no client of this node reads. The writer drops large parts.
   protocol::ReplyWriter DiscardedReply();
   size_t PrefetchRequests(const Batch& batch, size_t first);
   size_t PrefetchRecords(std::string_view records);
@@ -201,15 +203,15 @@ class Applier final : public raft::StateMachine {
   ApplyWatch watch_;
   std::atomic<bool> planting_{false};
   // The node's apply lock guards the following fields.
-  raft::EntryTime clock_;                // This is the time of the last applied entry.
-  MayBlock may_block_ = MayBlock::kYes;  // Says whether the applying thread may block.
-  bool holds_all_ = false;               // An AllStripes object holds the locks.
+  raft::EntryTime clock_;  // The time of the last applied entry.
+  MayBlock may_block_ = MayBlock::kYes;
+  bool holds_all_ = false;  // An AllStripes object holds the locks.
   Progress progress_;
   std::set<raft::RecordPosition> voided_;
-  keyspace::Records::Text bans_text_;  // Equals published_bans_, and needs no lock.
+  keyspace::Records::Text bans_text_;  // A copy of published_bans_ that needs no lock.
   commands::Bans bans_;
   raft::RecordReader reader_;
-  raft::RecordReader ahead_;  // PrefetchRecords reads ahead with this reader.
+  raft::RecordReader ahead_;  // For PrefetchRecords.
   std::string discarded_replies_;
   commands::DeferredReply unread_ = commands::DeferredReply::Unread();
 };

@@ -42,14 +42,15 @@ int HangSignal() { return SIGRTMIN; }
 // blamed on a command.
 thread_local ApplyWatch* t_applying = nullptr;
 
-// The file has a fixed size below one sector, and is overwritten in place. So a full disk does not stop a mark.
+// The file is smaller than a sector and is overwritten in place, so a mark can be written on a full
+// disk.
 constexpr datadir::SmallFileFormat kMarkFormat = {.name = "apply mark", .magic = "KIWI-MRK"};
 enum MarkFlag : uint8_t { kMarkStuck = 1, kMarkProof = 2, kMarkReplaying = 4 };
 using CommandName = std::array<char, 48>;
 
 constexpr off_t kMarkFileBytes = 114;
 
-// Builds the bytes of the file without allocating, as a signal handler must.
+// Encodes the file without allocating, for signal handlers.
 class MarkBytes {
  public:
   template <typename... Fields>
@@ -74,7 +75,7 @@ class MarkBytes {
   size_t size_ = 0;
 };
 
-// Holds a text that is formatted without allocating, as a signal handler must.
+// A text that is formatted without allocating, for signal handlers.
 class ShortText {
  public:
   template <typename... Values>
@@ -93,7 +94,7 @@ ShortText NameRecord(raft::RecordPosition position, std::string_view name) {
   return ShortText("position={}:{} command={}", position.index, position.record, name);
 }
 
-// Nothing can be done about a failure, and the text only helps with a diagnosis.
+// Ignores errors, because the text is only a diagnostic.
 void WriteBestEffort(int fd, std::string_view text) {
   [[maybe_unused]] const ssize_t written = write(fd, text.data(), text.size());
 }
@@ -135,7 +136,7 @@ int64_t ProcessorNs(clockid_t clock) {
   return time.tv_sec * 1'000'000'000 + time.tv_nsec;
 }
 
-// The restart leaves no core dump.
+// Stands in for the core dump, which a restart does not leave.
 void WriteBacktrace() {
   std::array<void*, 32> frames{};
   backtrace_symbols_fd(frames.data(), backtrace(frames.data(), frames.size()), STDERR_FILENO);
@@ -227,7 +228,8 @@ Status ApplyWatch::Store(const raft::MarkRule& rule) {
   MutexLock lock(file_mu_);
   rule_ = rule;
   Status status = OpenAndSync();
-  // Without a file the node merely cannot void records. With an old one it could give a false proof.
+  // Without a file the node only loses its ability to void records. A stale file could give a false
+  // proof.
   if (status.ok() || rule.idle.proof || !RemoveApplyMark(dir_).ok()) return status;
   KIWI_LOG(kWarn, "this node cannot mark a record that stops it error=\"{}\"", status.message());
   file_missing_ = true;
@@ -298,7 +300,7 @@ void ApplyWatch::OnSignal(int number, siginfo_t* info, void* /*context*/) {
   ApplyWatch* const watch = t_applying;
   const Sample sample = watch != nullptr ? watch->TakeSample() : Sample();
   const bool hang = number == HangSignal();
-  // The record may have ended while the signal was under way.
+  // The record may have ended before the signal arrived.
   if (hang && (sample.name == nullptr || sample.position.index != watch->hung_index_ ||
                sample.position.record != watch->hung_record_)) {
     return;
@@ -325,13 +327,13 @@ void ApplyWatch::Fail(const Sample& sample) {
   const bool marked =
       Write(rule_.Failure(sample.position, sample.term, /*certain=*/true), sample.name);
   WriteBacktrace();
-  // Without a mark, the next run would fail alike.
+  // Without a mark, the next run would fail in the same way.
   if (marked && restarts_) execv("/proc/self/exe", restart_argv_.data());
 }
 
 // --- The watching thread ---
 
-// A sample may mix two records, but only one that stays the same is acted on.
+// A sample may mix the fields of two records, so the watchdog acts only on one that repeats.
 ApplyWatch::Sample ApplyWatch::TakeSample() const {
   const char* const name = name_.load(std::memory_order_acquire);
   return {.position = {.index = index_.load(std::memory_order_relaxed),
@@ -359,12 +361,14 @@ void ApplyWatch::Run() {
   }
 }
 
-// A hang is judged by processor time and by the number of looks, so neither a busy machine nor a paused process counts.
+// Judges a hang by CPU time and by the number of samples, so that neither a busy machine nor a
+// paused process looks like one.
 void ApplyWatch::Follow(const Sample& sample) {
   const bool traced = sample.position.index <= trace_end_;
   if (!traced) Mark(sample);
   const std::string command(NameRecord(sample.position, sample.name).view());
-  // A record that is merely slow on this machine gets through if the operator restarts the node often enough.
+  // Each restart doubles the limits, so a record that is only slow on this machine eventually
+  // finishes.
   const uint32_t failures =
       sample.position == last_run_.mark.position ? last_run_.mark.failures : 0;
   const int64_t patience = int64_t{1} << std::min(std::max(failures, 1u) - 1, kDoublingsMax);

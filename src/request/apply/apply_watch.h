@@ -1,12 +1,15 @@
-// Notices that the applier crashes or hangs in a record, stores the mark that names the record, and restarts the process
-// (raft/node/poison_tracker.h).
+// Detects that the applier crashes or hangs in a record, stores a mark that names the record, and
+// restarts the process (raft/node/poison_tracker.h).
 //
-// The applier pays a few plain stores per record. A signal handler reads them when the applying thread crashes. A thread
-// of this class looks at them ten times a second, and ends a hang by a signal to the applying thread. So in both cases
-// the record cannot finish after the mark is written.
+// The applier publishes its position with a few plain stores per record. If the applying thread
+// crashes, a signal handler reads the position and writes the mark. A watchdog thread samples the
+// position ten times a second, and ends a hang by sending a signal to the applying thread. In both
+// cases the record cannot finish after the mark is written, so the mark proves that this node never
+// applied it.
 //
-// A kill for lack of memory runs no handler. So the thread also marks a slow record in advance. If a run did not get
-// through its replay, the next one marks every record of the replay in advance. Neither kind of mark is a proof.
+// The OOM killer runs no handler, so the watchdog also marks a slow record in advance. If a run did
+// not finish its replay, the next run marks every record of the replay in advance. A mark made in
+// advance is not a proof.
 #pragma once
 
 #include <sys/types.h>
@@ -48,7 +51,7 @@ class ApplyWatch {
   // Node state that the watching thread samples.
   struct Probe {
     raft::LogIndex applied = 0;
-    int64_t processor_ms_max = 0;    // No record within its budget computes this long.
+    int64_t processor_ms_max = 0;    // More CPU time than any record within its budget needs.
     bool writes_checkpoint = false;  // A record may then wait for the disk.
   };
 
@@ -57,17 +60,18 @@ class ApplyWatch {
   ApplyWatch(const ApplyWatch&) = delete;
   ApplyWatch& operator=(const ApplyWatch&) = delete;
 
-  // Returns the mark of the last run, and keeps marks in `dir` from now on. Without this call, the watch only reports.
+  // Returns the mark of the last run, and stores marks in `dir` from now on. Without this call, the
+  // watch only logs.
   raft::ApplyMark Open(const std::string& dir, uint64_t incarnation, raft::LogIndex last_index);
-  // Starts the thread, and installs the process's signal handlers. Call this at most once, before the first entry.
-  // `restart_args` is the argv with which this program is executed after a failure.
+  // Starts the watchdog, and installs the process's signal handlers. Call this at most once, before
+  // the first entry. `restart_args` is the argv for the restart after a failure.
   void Start(std::function<Probe()> probe = nullptr, std::vector<std::string> restart_args = {});
-  // Makes a later failure end the process, because it is shutting down. Any thread may call this.
+  // Makes a later failure exit instead of restart, for shutdown. Any thread may call this.
   void CancelRestart() { restarts_ = false; }
-  // Ends the calls of `probe`.
+  // Stops the watchdog. `probe` is not called afterwards.
   void Stop() { thread_.Stop(); }
 
-  // --- Only the thread that applies entries calls these. `name` must live as long as the process. ---
+  // --- for the applying thread; `name` must live as long as the process ---
   // See StateMachine::StoreMark.
   Status Store(const raft::MarkRule& rule) KIWI_EXCLUDES(file_mu_);
   void BeginEntry(raft::LogIndex index, raft::Term term);
@@ -80,8 +84,8 @@ class ApplyWatch {
   void EndRecord() { name_.store(nullptr, std::memory_order_relaxed); }
   void EndEntry();
 
-  // Suspends the watch while the applying thread does something that is no part of the record, such as a read in a
-  // transaction. On other threads it does nothing.
+  // Suspends the watch while the applying thread does work that is not part of the record, such as
+  // a read in a transaction. Does nothing on other threads.
   class Suspension {
    public:
     Suspension();
@@ -109,14 +113,14 @@ class ApplyWatch {
   };
 
   static void OnSignal(int number, siginfo_t* info, void* context);
-  // Marks the record as failed for certain, and restarts the process. If it returns, the process must end: the
-  // file stays locked, so that the mark stays as it is.
+  // Marks the record as certainly failed, and restarts the process. If it returns, the process must
+  // exit. file_mu_ stays locked, so nothing overwrites the mark.
   void Fail(const Sample& sample) KIWI_NO_THREAD_SAFETY_ANALYSIS;
   Sample TakeSample() const;
   void Run();
-  // Returns when the slow record has ended.
+  // Watches a slow record until it ends.
   void Follow(const Sample& sample) KIWI_EXCLUDES(mu_, file_mu_);
-  // Waits for the next look. Returns false if the thread is to end.
+  // Sleeps until the next sample. Returns false if the thread must stop.
   bool Pause();
   void SetStall(std::optional<Stall> stall) KIWI_EXCLUDES(mu_);
   // Marks the record in advance. A sample without a name clears the mark.
@@ -137,7 +141,7 @@ class ApplyWatch {
   ServiceThread thread_;
   std::atomic<bool> restarts_{false};
 
-  // The applying thread writes these.
+  // Written by the applying thread.
   bool tracing_ = false;
   std::atomic<raft::LogIndex> index_{0};
   std::atomic<raft::Term> term_{0};
@@ -151,8 +155,8 @@ class ApplyWatch {
   int fd_ KIWI_GUARDED_BY(file_mu_) = -1;
   raft::MarkRule rule_ KIWI_GUARDED_BY(file_mu_);
   bool replaying_ KIWI_GUARDED_BY(file_mu_) = true;
-  std::atomic<bool> file_missing_{false};  // The thread tries to create it.
-  // The record that the thread has found to hang.
+  std::atomic<bool> file_missing_{false};  // The watchdog retries creating the file.
+  // The record that the watchdog has found to hang.
   std::atomic<raft::LogIndex> hung_index_{0};
   std::atomic<uint64_t> hung_record_{0};
 

@@ -39,13 +39,14 @@ constexpr uint64_t kSegmentsPerReserve = 4;
 // A checkpoint is written and read in order, so its database needs little memory.
 constexpr size_t kStateBufferBytes = 16 << 20;
 constexpr size_t kStateCacheBytes = 4 << 20;
-// A record hangs once it has computed for longer than the sum of these. The slowest unit of work takes 25 ns, and a
-// command may read all data without charge.
+// A record counts as hung once its CPU time exceeds the sum of these terms. The slowest unit of
+// work takes 25 ns, and a command may read all data without being charged for it.
 constexpr double kHangNsMin = 5e9;
 constexpr double kHangNsPerWork = 60;
 constexpr double kHangNsPerByte = 50;
 
-// The keyspace that is never freed. The pointer also keeps leak checkers quiet, so the compiler must keep the stores.
+// The keyspace that LeaveMemory leaks. The pointer keeps leak checkers quiet, and is volatile so
+// that the compiler keeps the stores.
 const keyspace::Keyspace* volatile g_left_keyspace = nullptr;
 
 uint64_t ReserveBytesOf(const EngineOptions& options) {
@@ -53,7 +54,8 @@ uint64_t ReserveBytesOf(const EngineOptions& options) {
                                options.log_buffer_bytes);
 }
 
-// The entry has no time, because the entries before it may not be applied yet, and may change the clock's offset.
+// The entry has no timestamp, because earlier entries that are not applied yet may change the
+// clock's offset.
 raft::Payload EncodeFirstEntry(const identity::Ticket& ticket) {
   if (ticket.commands.empty()) return nullptr;
   auto data = std::make_shared<std::string>();
@@ -65,8 +67,8 @@ raft::Payload EncodeFirstEntry(const identity::Ticket& ticket) {
   return data;
 }
 
-// Returns true if the ticket continues the disk's log. The log of the engine `memory` does not outlive the restart, so
-// such a donor stages its data.
+// Returns true if the ticket continues the disk's log. The log of the engine `memory` does not
+// survive the restart, so such a donor stages its data.
 bool KeepsLog(const datadir::Identity& identity, bool persistent) {
   return persistent && identity.keeps_log();
 }
@@ -146,7 +148,7 @@ Result<std::unique_ptr<Engine>> Engine::Open(EngineOptions options, Clock* clock
     if (!damage) return opened;
     const datadir::Identity identity = engine->identity_;
     engine.reset(new Engine(options, clock));                    // This closes all files.
-    if (options.fault_fs != nullptr) options.fault_fs->Crash();  // It must forget them, too.
+    if (options.fault_fs != nullptr) options.fault_fs->Crash();  // Resets its list of open files.
     engine->identity_ = identity;
     bool repairs = identity.ticket && !identity.pending && identity.barred_by == 0 &&
                    damage->error.code() == StatusCode::kCorruption;
@@ -167,11 +169,12 @@ Result<std::unique_ptr<Engine>> Engine::Open(EngineOptions options, Clock* clock
   return engine;
 }
 
-// Reads the identity file. A directory without data gets a new one, whatever is left of the old.
+// Reads the identity file. A directory without data gets a new identity, even if an old file is
+// left.
 Status Engine::ChooseIdentity(const EngineOptions& options) {
   const datadir::DataPlace place = PlaceOf(options);
   const Result<datadir::Identity> stored = datadir::ReadIdentity(dir_, keys_);
-  // A ticket that only lacks its key stays for a start that has it.
+  // If only the encryption key is missing, keep the ticket for a start that has the key.
   if (stored.status().code() == StatusCode::kConfig) return stored.status();
   if (stored.ok()) identity_ = *stored;
   if (identity_.pending && !KeepsLog(identity_, persistent_))
@@ -190,7 +193,8 @@ Status Engine::ChooseIdentity(const EngineOptions& options) {
   const Result<std::string> staged = staged_.Name(feature_level_);
   KIWI_RETURN_IF_ERROR(staged.status().WithContext(staged_.path()));
   staged_name_ = *staged;
-  // A clone with cluster-enabled waits for an operator, because clients of the original may be sent here.
+  // A clone with cluster-enabled waits for an operator, because it could be sent clients of the
+  // original.
   if (options.self.raft_port == 0 && (staged_name_.empty() || !options.cluster_enabled)) {
     identity::NodeView self{.self = options.self, .staged = staged_name_};
     self.self.id = options.node.core.id;
@@ -303,7 +307,8 @@ Status Engine::ClaimDirectory(const EngineOptions& options) {
     needed_keys_ = label_.keys;
   }
   KIWI_RETURN_IF_ERROR(datadir::FinishQuarantine(place, &label_));
-  // A node that has set its data aside begins like one that has just joined, with the same disk id.
+  // A node that has quarantined its data starts like one that has just joined, with the same disk
+  // id.
   const bool begins_group =
       identity_.pending && (ticket.donor == raft::kNoNode || identity_.donates());
   first_membership_ = begins_group ? ticket.membership : datadir::WithoutRoles(remembered_);
@@ -320,7 +325,7 @@ std::optional<datadir::Damage> Engine::FindDamage(const EngineOptions& options,
     error = datadir::FindUnreadableFile(PlaceOf(options).log_path);
   }
   const bool lost_log = in_log && error.code() == StatusCode::kNotFound;
-  // A donor that cannot take in its file stays up for another attempt, which may bring a smaller one.
+  // A donor that cannot load its staged file stays up, so that the operator can try a smaller one.
   const bool bad_file = !in_log && identity_.pending && identity_.donates() &&
                         !KeepsLog(identity_, persistent_) && error.code() != StatusCode::kConfig;
   if (suspect_ == Suspect::kNone ||
@@ -438,7 +443,8 @@ Status Engine::LoadSpared() {
     spared_.term = summary_.users_term;
     spared_.index = summary_.users_index;
   }
-  // The first checkpoint after a restore has the users of the backup, which the first entry replaces.
+  // The first checkpoint after a restore has the users of the backup. The first entry replaces
+  // them.
   if (identity_.ticket && spared_.index < identity_.first_commit.value_or(0)) {
     for (const auto& command : identity_.ticket->commands)
       ApplyUserChange(command, spared_.records);
@@ -539,7 +545,8 @@ Status Engine::StoreIdentity() {
   return datadir::RemoveMirrored(dir_ + "/" + datadir::kIdentityFileName);
 }
 
-// After a crash, a node does not know that the last writes which it has acknowledged are committed.
+// After a crash, a node does not know that its last acknowledged writes are committed. A barred
+// node has no leader to tell it, so it applies its whole log.
 void Engine::ApplyLogIfBarred() {
   if (identity().barred_by == 0) return;
   node_->driver().Update([](raft::Core& core) { core.CommitRetired(); });
@@ -580,7 +587,7 @@ Status Engine::StageOwn() {
 Result<std::string> Engine::RefreshStaged() {
   Result<std::string> name = std::string();
   if (storage::Exists(staged_.path())) {
-    // The next start reads the file, with the keys that the source gives then.
+    // Check with the keys that the next start will load.
     const auto next_keys = storage::Keyring::Load(keys_->source());
     name = next_keys.ok() ? datadir::StagedFile(dir_, *next_keys).Name(feature_level_)
                           : next_keys.status();
@@ -719,7 +726,7 @@ Status Engine::OpenState(const EngineOptions& options) {
 Status Engine::Load(const EngineOptions& options) {
   const bool founds = identity_.pending && !first_membership_.voters.empty();
   const bool begins_empty = founds && !identity_.donates();
-  // The files of the founders may differ, and they must begin alike.
+  // The founders' configuration files may differ, but their keyspaces must start out equal.
   keyspace::KeyspaceOptions keyspace = begins_empty && first_membership_.members.size() > 1
                                            ? keyspace::KeyspaceOptions{.settled = false}
                                            : options.keyspace;
@@ -743,7 +750,7 @@ Status Engine::Load(const EngineOptions& options) {
   }
   if (label_.phase == datadir::DataLabel::Phase::kBeginning) {
     host.meta.membership = first_membership_;
-    // Until BeginGeneration has added its entry, this checkpoint is not fit for other members.
+    // This checkpoint must not be sent to other members until BeginGeneration has added its entry.
     host.meta.membership.index = applied_index_ + (founds && identity_.donates() ? 1 : 0);
     // The seed must be on disk before the first entry: replay depends on it.
     {
@@ -769,7 +776,7 @@ Status Engine::BeginLog(const raft::SnapshotMeta& checkpoint) {
                                : log_->Write({.hard_state = &hard_state, .snapshot = &checkpoint});
 }
 
-// Gives the log what only the checkpoint has, because only the log is consulted from here on.
+// Brings the log up to date with the checkpoint, because only the log is consulted from here on.
 Status Engine::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_id) {
   if (applied_index_ + 1 < log_->FirstIndex()) {
     return {StatusCode::kCorruption, "the log begins at " + std::to_string(log_->FirstIndex()) +
@@ -785,8 +792,9 @@ Status Engine::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_
         datadir::NewerMembership(initial_.membership, checkpoint.membership);
     return newest == initial_.membership ? Status() : log_->SetMembership(newest);
   }
-  // The log lacks the checkpoint's last entry, which could not be synced when the checkpoint was written. Uncommitted
-  // entries of another term may stand in its place. The checkpoint is then the newest state.
+  // The log lacks the checkpoint's last entry, which could not be synced when the checkpoint was
+  // written. Uncommitted entries of another term may stand in its place. The checkpoint is then the
+  // newest state.
   KIWI_LOG(
       kWarn,
       "log is older than the checkpoint, continuing from the checkpoint log_end={} checkpoint={}",
@@ -804,8 +812,9 @@ Status Engine::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_
   return log_->Write({.hard_state = &hard_state, .snapshot = &checkpoint});
 }
 
-// Commits the whole log under the ticket's membership, which supersedes all changes in it, and then the ticket's commands.
-// A start that has to repeat this only adds these commands again.
+// Commits the whole log under the ticket's membership, which supersedes all membership changes in
+// the log, and then commits the ticket's commands. If a later start repeats this, it only appends
+// those commands again.
 Status Engine::BeginGeneration() {
   const identity::Ticket& ticket = identity_.ticket.value();
   identity_.first_commit = 0;
@@ -814,14 +823,15 @@ Status Engine::BeginGeneration() {
                                            .index = log_->LastIndex() + 1,
                                            .data = EncodeFirstEntry(ticket)}};
   raft::Membership membership = ticket.membership;
-  // No snapshot from before the membership's index is sent, so whoever can lead has this entry.
+  // No snapshot older than the membership's index is sent, so every possible leader has this entry.
   identity_.first_commit = membership.index = first.front().index;
-  // An only voter owes nobody the silence of a follower.
+  // A sole voter records a vote for itself, so it need not wait out a former leader's lease.
   const raft::HardState hard_state{
       .term = first.front().term,
       .vote = membership.voters.size() == 1 ? membership.voters.front() : raft::kNoNode,
       .commit = membership.index};
-  // With its proof, this node would void a record that the lost members may have acknowledged.
+  // If it kept its proof, this node would void a record that the lost members may have
+  // acknowledged.
   if (log_on_disk() && ReadApplyMark(dir_, label_.incarnation).mark.proof)
     KIWI_RETURN_IF_ERROR(RemoveApplyMark(dir_));
   KIWI_RETURN_IF_ERROR(

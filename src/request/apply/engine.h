@@ -33,40 +33,44 @@
 namespace kiwi::request {
 
 struct EngineOptions {
-  // The record of this node. A blank one founds a cluster of its own unless it has a raft port.
+  // This node as a member. A blank node without a raft port founds a cluster of its own.
   raft::Member self;
   bool cluster_enabled = false;
   std::string dir = "data";
   std::string log_dir;  // The default is <dir>/log.
-  // Names the engine of the log and the checkpoints. With "memory", nothing is stored on disk.
+  // The storage engine of the log and the checkpoints. With "memory", nothing is stored on disk.
   std::string log_engine = "segments";
-  // Sizes the write buffer of the storage backend, if the log engine uses one.
+  // The write buffer of the storage backend, if the log engine uses one.
   size_t log_buffer_bytes = 32 << 20;
-  uint64_t log_cache_bytes = 4 << 20;  // Sizes the cache of the newest entries.
+  uint64_t log_cache_bytes = 4 << 20;  // The cache of the newest entries.
   datadir::ScrubOptions scrub;
   std::shared_ptr<storage::Keyring> keys = storage::Keyring::Plain();
   int max_open_files = 256;
   int background_threads = 2;
   int load_threads = 2;
-  // Identifies the current boot of the machine. If it is empty, the engine asks the system.
+  // The id of the machine's current boot. If empty, the engine asks the system.
   std::string boot_id;
-  storage::FaultInjectionFs* fault_fs = nullptr;  // Tests set this. It must outlive the engine.
+  storage::FaultInjectionFs* fault_fs = nullptr;  // For tests. Must outlive the engine.
   std::function<void()> restart_now;              // See SnapshotKeeperOptions::restart_now.
   keyspace::KeyspaceOptions keyspace;
   raft::NodeOptions node;
 };
 
-// These functions derive the options for the log, the state and the data directory.
+// The options of the log, the state and the data directory, derived from EngineOptions.
 raft::OpenLogOptions LogOptionsOf(const EngineOptions& options);
 datadir::StateOptions StateOptionsOf(const EngineOptions& options, uint64_t incarnation);
 datadir::DataPlace PlaceOf(const EngineOptions& options);
 
 class Engine {
  public:
-  // Locks the directory, carries out a pending ticket (identity.h), checks whose data it holds (data_label.h), opens the
-  // log and its state, and loads the last checkpoint. The Raft node is created but not started. A member sets damaged
-  // data aside, and opens without them (repair.h). A blank node, and one with damage that no peer can repair, gets an empty
-  // engine in memory, which belongs to no group.
+  // Locks the directory, carries out a pending ticket (identity.h), checks whose data it holds
+  // (data_label.h), opens the log and its state, and loads the last checkpoint. The Raft node is
+  // created but not started.
+  //
+  // A member moves damaged data to quarantine and opens without them (repair.h). A blank node, or
+  // one with damage that no peer can repair, gets an empty engine in memory that belongs to no
+  // cluster.
+  //
   // Returns kBusy if another server holds the lock. `clock` must outlive the engine.
   static Result<std::unique_ptr<Engine>> Open(EngineOptions options, Clock* clock);
   ~Engine();  // Stops the node.
@@ -81,49 +85,52 @@ class Engine {
   // Returns the last entry that the checkpoint loaded by Open contains.
   raft::LogIndex loaded_index() const { return applied_index_; }
   bool log_on_disk() const { return shutdown_marker_.has_value(); }
-  // Returns true from the moment when this node finds data lost or damaged until it is caught up.
+  // Returns true from the detection of lost or damaged data until the node has caught up.
   bool repairing() const { return repairing_.load(); }
-  // Returns the newest membership that was known at the start, also outside the log.
+  // Returns the newest membership known at the start, from the log or from other files.
   const raft::Membership& remembered_membership() const { return remembered_; }
   raft::NodeId configured_id() const { return configured_id_; }
-  // Fills in what the disk and the Raft node know. It never waits for the disk.
+  // Describes the disk and the Raft node for kiwi-ctl and the peers. Never waits for the disk.
   identity::NodeView Describe(const raft::Member& self) const KIWI_EXCLUDES(identity_mu_);
   datadir::Identity identity() const KIWI_EXCLUDES(identity_mu_);
 
   // The following four methods wait for the disk, and their calls must not overlap.
 
-  // The identity holds from now on, even if it cannot be stored.
+  // The new identity takes effect even if it cannot be stored.
   Status SetIdentity(const datadir::Identity& identity) KIWI_EXCLUDES(identity_mu_);
   datadir::StagedFile& staged() { return staged_; }
-  // Stages what the node has applied: its whole log if it is barred, and after damage the remaining checkpoint.
+  // Stages a copy of the applied data. A barred node applies its whole log first. A damaged node
+  // stages its surviving checkpoint.
   Status StageOwn();
-  // Returns the name of the staged file, which Describe gives from now on.
+  // Reads the name of the staged file again and returns it. Describe reports it from now on.
   Result<std::string> RefreshStaged() KIWI_EXCLUDES(identity_mu_);
 
-  // Returns kNoSpace if a start could not carry out a ticket. It may wait.
+  // Returns kNoSpace if the next start would lack the space to carry out a ticket. May block.
   Status CheckRoom() const;
-  // Returns the records that damage has spared: those of the remaining checkpoint, with the newest users.
+  // Returns the records that survived damage: those of the surviving checkpoint, with the newest
+  // users.
   const keyspace::Records& spared_records() const { return spared_.records; }
-  // See identity::ReadUsers. It may wait.
+  // See identity::ReadUsers. May block.
   Result<std::string> ReadUsers();
   storage::Keyring& keys() { return *keys_; }
   std::shared_ptr<const storage::Keyring> shared_keys() const { return keys_; }
-  // Returns DataLabel::keys. It never waits for the disk.
+  // Returns DataLabel::keys. Never waits for the disk.
   std::vector<storage::KeyId> needed_keys() const KIWI_EXCLUDES(needed_keys_mu_);
   // Stores DataLabel::keys durably. Calls must not overlap.
   Status SetNeededKeys(std::vector<storage::KeyId> keys) KIWI_EXCLUDES(label_mu_, needed_keys_mu_);
   // Rewrites the identity file and the log summary under the current key. Returns kAborted after StopScrubber.
   Status ResealUsers() KIWI_EXCLUDES(scrubber_mu_);
-  // Starts the applier's watch, which executes this program with `restart_args` after a failure in a record.
+  // Starts the applier's watch, which restarts this program with `restart_args` after a record has
+  // failed.
   void StartWatch(std::vector<std::string> restart_args);
-  // Keeps the bytes of a voided record for a bug report, unless the data are encrypted. It blocks.
+  // Saves the bytes of a voided record for a bug report, unless the data are encrypted. Blocks.
   void KeepVoided(std::string_view record) const;
   // See Scrubber::Start and Scrubber::Stop. Stop it before the applier's collaborators go away.
   Status StartScrubber(std::function<void()> restart);
   void StopScrubber();
-  // Returns true if the node has found a loss or has made up for one, and the caller must then call
-  // PersistLossMark. While data are missing and no leader is known, this logs advice for the
-  // operator. One thread calls it a few times a second. It never blocks.
+  // Returns true if the node has detected a loss of data or has recovered from one. The caller must
+  // then call PersistLossMark. Logs advice for the operator while data are missing and no leader is
+  // known. One thread calls this a few times a second. Never blocks.
   bool CheckLossMark();
   // Records whether this node may vote after a restart. It blocks, and calls must not overlap. A
   // failure is logged, and CheckLossMark then returns true again.
@@ -133,8 +140,8 @@ class Engine {
   void LeaveMemory();
 
  private:
-  // Tells which files a kCorruption during OpenData is about. kNone means that the disk has returned
-  // what was written, so other nodes would fail alike.
+  // The files that a kCorruption in OpenData refers to. kNone means that the disk returned what was
+  // written, so other nodes would fail in the same way.
   enum class Suspect : uint8_t { kLog, kState, kNone };
 
   Engine(const EngineOptions& options, Clock* clock);
@@ -146,7 +153,7 @@ class Engine {
   void ApplyLogIfBarred();
   Status StoreIdentity() KIWI_EXCLUDES(label_mu_, identity_mu_);
   Status ClaimDirectory(const EngineOptions& options);
-  // Returns nothing if this error of OpenData is no damage.
+  // Returns nullopt unless this error of OpenData means that files are damaged.
   std::optional<datadir::Damage> FindDamage(const EngineOptions& options, Status error) const;
   void CreateNode(const EngineOptions& options);
   Status OpenLog(const EngineOptions& options);
@@ -156,7 +163,7 @@ class Engine {
   Status AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_id);
   Status BeginGeneration();
 
-  // Stores what the start could not, and makes a failed log writable again.
+  // Stores the run mark if the start could not, and makes a failed log writable again.
   Status ResumeLog();
   Status FlushRunMark() KIWI_EXCLUDES(label_mu_);
   Status MarkRun(const EngineOptions& options);
@@ -172,15 +179,15 @@ class Engine {
   const raft::NodeId configured_id_;
   const uint64_t feature_level_;
   std::unique_ptr<storage::DirectoryLock> lock_;
-  mutable Mutex identity_mu_;  // After Open, it guards the next two fields.
+  mutable Mutex identity_mu_;  // Guards the next two fields after Open.
   datadir::Identity identity_;
   std::string staged_name_;
   datadir::StagedFile staged_;
-  raft::Membership first_membership_;  // A new log begins with it.
+  raft::Membership first_membership_;  // The first membership of a new log.
   raft::Membership remembered_;
-  // What is known of a blank or damaged disk, which the engine in memory stands in for.
+  // The description of a blank or damaged disk. Set if an empty engine in memory stands in for it.
   std::optional<identity::NodeView> unopened_;
-  // The newest checkpoint that damage has spared, which may be in the quarantine.
+  // The newest checkpoint that survived damage. It may be in quarantine.
   struct Remnant {
     datadir::StateOptions options;
     std::string name;
@@ -194,32 +201,32 @@ class Engine {
     raft::LogIndex index = 0;
   } spared_;
   bool persistent_ = true;                     // The configured engine uses the disk.
-  std::vector<storage::FolderWatch> folders_;  // Watches the data and log directories.
-  Mutex label_mu_;  // After Open, it guards label_, and is held while that or identity_ is stored.
+  std::vector<storage::FolderWatch> folders_;  // The data and log directories.
+  Mutex label_mu_;  // Guards label_ after Open. Held while label_ or identity_ is stored.
   datadir::DataLabel label_;
   mutable Mutex needed_keys_mu_;
-  std::vector<storage::KeyId> needed_keys_
-      KIWI_GUARDED_BY(needed_keys_mu_);  // It mirrors the label.
-  datadir::LogSummary summary_;          // The scrubber keeps its own copy up to date.
+  // A copy of label_.keys.
+  std::vector<storage::KeyId> needed_keys_ KIWI_GUARDED_BY(needed_keys_mu_);
+  datadir::LogSummary summary_;  // The scrubber keeps its own copy up to date.
   Suspect suspect_ = Suspect::kLog;
   // Empty if nothing is stored on disk. Guarded by label_mu_ while the node runs.
   std::optional<datadir::UncleanShutdownMarker> shutdown_marker_;
   std::atomic<bool> loss_marked_{false};  // The label or the marker forbids this node to vote.
-  std::atomic<bool> repairing_{false};    // It mirrors the label.
-  int64_t told_ns_ = 0;  // CheckLossMark last logged its advice or saw a leader at this time.
+  std::atomic<bool> repairing_{false};    // A copy of label_.repairing.
+  int64_t told_ns_ = 0;  // When CheckLossMark last logged its advice or saw a leader.
   std::unique_ptr<raft::DurableLog> log_;
-  raft::InitialState initial_;                  // The log had this state when it was opened.
-  std::shared_ptr<datadir::StateStore> store_;  // Open hands this over to snapshots_.
+  raft::InitialState initial_;                  // The log's state when it was opened.
+  std::shared_ptr<datadir::StateStore> store_;  // Moved to snapshots_ by Open.
   std::unique_ptr<keyspace::Keyspace> keyspace_;
   std::unique_ptr<keyspace::Checkpointer> checkpointer_;
   std::unique_ptr<datadir::SnapshotKeeper> snapshots_;
   std::unique_ptr<Applier> applier_;
   std::unique_ptr<raft::Node> node_;
   std::unique_ptr<datadir::DiskReserve> reserve_;  // Null if nothing is stored on disk.
-  Mutex scrubber_mu_;  // It keeps StopScrubber from destroying the scrubber during ResealUsers.
-  std::unique_ptr<datadir::Scrubber> scrubber_;  // It is null if nothing is stored on disk.
+  Mutex scrubber_mu_;  // Keeps StopScrubber from destroying the scrubber during ResealUsers.
+  std::unique_ptr<datadir::Scrubber> scrubber_;  // Null if nothing is stored on disk.
   uint64_t applied_index_ = 0;
-  raft::EntryTime entry_time_;  // This is the replicated clock of the loaded checkpoint.
+  raft::EntryTime entry_time_;  // The replicated clock of the loaded checkpoint.
 };
 
 }  // namespace kiwi::request

@@ -11,12 +11,12 @@ namespace kiwi::request {
 
 class Applier;
 
-// Describes the entry that is being applied and the position within it.
+// The entry that is being applied, and the position within it.
 struct ApplyPosition {
   keyspace::AccessContext access;
   uint64_t seed = 0;
-  // Numbers the entry's next command or transaction, so that each gets its own seed. Those without an
-  // effect count too, so this is its raft::RecordPosition::record.
+  // The number of the entry's next command or transaction, which gives each its own seed. Records
+  // without an effect count too, so this equals raft::RecordPosition::record.
   uint64_t ordinal = 0;
   uint64_t feature_level = raft::kBaseFeatureLevel;
 };

@@ -12,7 +12,8 @@ namespace kiwi::request {
 
 // Applies a logged command to `records` if it changes users, and ignores it otherwise.
 void ApplyUserChange(const std::vector<std::string>& command, keyspace::Records& records);
-// Applies the changes of users in the log from index `next` on. It reads the disk, and returns the log's errors.
+// Applies the changes of users in the log from index `next` on. Reads the disk, and returns the
+// log's errors.
 Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next,
                         keyspace::Records& records);
 

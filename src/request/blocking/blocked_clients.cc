@@ -52,7 +52,7 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
         BlockedQueue& queue = QueueOf(request.db, args[static_cast<size_t>(i)], blocking, name);
         if (queue.clients.emplace(batch.wait.place_, id).second) waiter.queues.push_back(&queue);
         if (blocking.version == nullptr || db == nullptr) continue;
-        // All clients of the queue have seen the present version.
+        // All clients of the queue have seen the current version.
         const keyspace::Object* const object = db->FindNoTouch(queue.key);
         if (object != nullptr && object->type() == blocking.type) {
           queue.version = blocking.version(*object);

@@ -35,16 +35,16 @@ namespace kiwi::request {
 
 class Batch;
 
-// Holds the clients that wait for one key and are served in order. BlockedClients owns the queue.
+// The clients that wait for one key and are served in order. BlockedClients owns the queue.
 struct BlockedQueue {
-  const commands::Blocking* blocking;  // All clients share this `type` and `servable`.
-  std::string name;                    // Blocking::queue returned this name.
+  const commands::Blocking* blocking;  // All clients have the same `type` and `servable`.
+  std::string name;                    // The result of Blocking::queue.
   int db;
   std::string key;
-  std::map<uint64_t, uint64_t> clients;  // Maps positions to client ids.
-  size_t under_way = 0;                  // Counts woken clients whose commands are in flight.
-  size_t servable = 0;                   // The key's last change can serve this many clients.
-  uint64_t version = 0;                  // This was Blocking::version at that change.
+  std::map<uint64_t, uint64_t> clients;  // Client ids by position.
+  size_t under_way = 0;                  // Woken clients whose commands are in flight.
+  size_t servable = 0;                   // How many clients the key's last change can serve.
+  uint64_t version = 0;                  // Blocking::version at that change.
   bool look_again = false;               // All clients must check the key again themselves.
   bool woken = false;                    // The next TakeServable will visit the queue.
 };
@@ -67,7 +67,8 @@ class BlockedClients final : public keyspace::ChangeListener {
   // Removes the client without resuming its batch, which the caller then owns. Returns false if the
   // client does not wait.
   bool Withdraw(uint64_t client_id) KIWI_EXCLUDES(mu_);
-  // Resumes the batches for which `selects` returns true, in order of arrival. It runs under the lock.
+  // Resumes the batches for which `selects` returns true, in order of arrival. `selects` runs under
+  // the lock.
   void ResumeIf(FunctionRef<bool(const Batch&)> selects) KIWI_EXCLUDES(mu_);
   // Makes all clients check their keys again if CLIENT PAUSE has kept one from being served.
   void ResumeAfterPause() KIWI_EXCLUDES(mu_);
@@ -78,7 +79,7 @@ class BlockedClients final : public keyspace::ChangeListener {
   bool WaitsFor(std::string_view key) KIWI_EXCLUDES(mu_);
   struct KeyCounts {
     uint64_t awaited = 0;
-    uint64_t needed = 0;  // The deletion of these keys ends a wait.
+    uint64_t needed = 0;  // Keys whose deletion ends a wait.
   };
   // Counts the keys that clients wait for.
   KeyCounts CountKeys() KIWI_EXCLUDES(mu_);
@@ -132,23 +133,23 @@ class BlockedClients final : public keyspace::ChangeListener {
 
   Clock* const clock_;
   const std::function<void(Batch&)> resume_;
-  // Mirrors the size of waiters_, for reading without the lock.
+  // The size of waiters_, for reading without the lock.
   std::atomic<size_t> count_{0};
   std::atomic<bool> woken_{false};
 
   Mutex mu_;
   CondVar changed_;
-  // The key is the database.
+  // By database.
   std::map<int, Queues> queues_ KIWI_GUARDED_BY(mu_);
-  // The key is the client id.
+  // By client id.
   std::unordered_map<uint64_t, Waiter> waiters_ KIWI_GUARDED_BY(mu_);
-  // Each pair is a monotonic deadline in nanoseconds and a client id.
+  // Pairs of a monotonic deadline in nanoseconds and a client id.
   std::set<std::pair<int64_t, uint64_t>> deadlines_ KIWI_GUARDED_BY(mu_);
   std::vector<BlockedQueue*> woken_queues_ KIWI_GUARDED_BY(mu_);
   uint64_t last_place_ KIWI_GUARDED_BY(mu_) = 0;
   bool any_paused_ KIWI_GUARDED_BY(mu_) = false;
   bool stopping_ KIWI_GUARDED_BY(mu_) = false;
-  // This thread ends waits that time out. The first wait with a timeout starts it.
+  // Ends the waits that time out. Started by the first wait with a timeout.
   std::thread thread_ KIWI_GUARDED_BY(mu_);
 };
 

@@ -165,7 +165,7 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
     return AnswerUnserved(batch, request, commands::kWrongType);
   if (ready) return std::nullopt;
 
-  // Arguments such as XREAD's "$" keep the meaning that they have now.
+  // Resolve arguments such as XREAD's "$" now, so that later writes do not change their meaning.
   if (!batch.wait.waited() && blocking.resolve != nullptr) {
     size_t i = 0;
     for (std::string& arg : blocking.resolve(args, db)) {

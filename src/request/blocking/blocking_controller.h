@@ -18,7 +18,7 @@ namespace kiwi::request {
 // The class is thread-safe. Only the owner of a batch may pass it in.
 class BlockingController {
  public:
-  // Says how a write may wake a client. Scripts and SWAPDB can fill keys that they do not name.
+  // How a write may wake a client. Scripts and SWAPDB can fill keys that they do not name.
   enum class Wakes : uint8_t { kNobody, kByUnnamedKey, kByNamedKey };
 
   // The collaborators must outlive every call.
@@ -33,8 +33,7 @@ class BlockingController {
         recorder_(recorder),
         clock_(clock) {}
 
-  // These methods return nullopt if the command can run now. kBlocked transfers ownership of
-  // `batch`.
+  // Both return nullopt if the command can run now. kBlocked transfers ownership of `batch`.
   std::optional<Step> AwaitKeys(Batch& batch, Request& request);
   std::optional<Step> AwaitReplicas(Batch& batch, Request& request);
 
@@ -45,7 +44,7 @@ class BlockingController {
   // Ends the wait of a request that has taken nothing, and passes its turn to the next client.
   void EndWait(Batch& batch);
 
-  // Tells whether the request has added a write to the pass that may wake a client.
+  // Returns how the write that the request has added to the pass may wake a client.
   Wakes MayWake(const Batch& batch, const Request& request) const;
   // Returns true if the request could see an element that a woken client is about to take.
   // `wakes` is the highest result of MayWake in the pass.

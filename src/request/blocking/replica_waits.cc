@@ -12,10 +12,10 @@
 namespace kiwi::request {
 namespace {
 
-// The thread polls at this interval. Followers usually answer within a few intervals.
+// The polling interval. Followers usually answer within a few intervals.
 constexpr auto kLookAgain = std::chrono::milliseconds(2);
-// Followers are asked for their synced index at this interval. With raft.fsync everysec, a sync
-// takes up to a second.
+// The interval of requests for the followers' synced index. With raft.fsync everysec, a sync takes
+// up to a second.
 constexpr int64_t kAskAgainNs = 20'000'000;
 
 }  // namespace

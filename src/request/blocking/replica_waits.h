@@ -17,10 +17,10 @@ namespace kiwi::request {
 
 class Batch;
 
-// Describes the nodes that must have the log up to `index` before a wait ends.
+// The nodes that must have the log up to `index` before a wait ends.
 struct AwaitedNodes {
   raft::LogIndex index = 0;
-  uint64_t replicas = 0;  // This many other nodes must have it.
+  uint64_t replicas = 0;  // The number of other nodes.
   bool synced = false;    // They must have synced it to disk, not just written it.
   bool own = false;       // With `synced`, this node must have synced it too.
 };
@@ -47,7 +47,7 @@ class ReplicaWaits {
     AwaitedNodes awaited;
     int64_t deadline_ns;
   };
-  // Captures the replication progress once, so that it is not copied for every client.
+  // A copy of the replication progress, shared by all checks of one poll.
   class Progress {
    public:
     explicit Progress(raft::Node& node);
@@ -68,13 +68,13 @@ class ReplicaWaits {
   raft::Node* const node_;
   Clock* const clock_;
   const std::function<void(Batch&)> resume_;
-  int64_t asked_ns_ = 0;  // The polling thread last asked the other nodes at this time.
+  int64_t asked_ns_ = 0;  // When the polling thread last asked the other nodes.
 
   Mutex mu_;
   CondVar changed_;
   std::vector<Waiting> waiting_ KIWI_GUARDED_BY(mu_);
   bool stopping_ KIWI_GUARDED_BY(mu_) = false;
-  std::thread thread_ KIWI_GUARDED_BY(mu_);  // The first wait starts the thread.
+  std::thread thread_ KIWI_GUARDED_BY(mu_);  // Started by the first wait.
 };
 
 }  // namespace kiwi::request

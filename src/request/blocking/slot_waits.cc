@@ -27,7 +27,7 @@ void SlotWaits::Add(Batch& batch) {
       return;
     }
   }
-  GiveUp(batch);  // This has no effect on a pass with newer states.
+  GiveUp(batch);  // If the states have changed, the batch simply runs again.
 }
 
 void SlotWaits::ResumeAll() {

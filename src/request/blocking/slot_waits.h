@@ -17,8 +17,7 @@ class Batch;
 // The class is thread-safe.
 class SlotWaits {
  public:
-  // `resume` returns a batch to the batch runner. It may be called on any thread, with all stripes
-  // held. `slots` must not change after this object is gone, and `clock` must outlive it.
+  // `slots` must not change after this object is destroyed. The other arguments must outlive it.
   SlotWaits(keyspace::SlotStates* slots, Clock* clock, std::function<void(Batch&)> resume);
 
   // Takes ownership of `batch`, and resumes it when the slot states differ from those of its pass.
@@ -33,7 +32,7 @@ class SlotWaits {
  private:
   struct Waiting {
     Batch* batch;
-    int64_t deadline_ns;  // This is monotonic time.
+    int64_t deadline_ns;  // Monotonic.
   };
 
   void ResumeAll() KIWI_EXCLUDES(mu_);
@@ -44,7 +43,7 @@ class SlotWaits {
   const std::function<void(Batch&)> resume_;
 
   Mutex mu_;
-  std::vector<Waiting> waiting_ KIWI_GUARDED_BY(mu_);  // They are in order of arrival.
+  std::vector<Waiting> waiting_ KIWI_GUARDED_BY(mu_);  // In order of arrival.
   bool stopping_ KIWI_GUARDED_BY(mu_) = false;
 };
 

@@ -46,7 +46,8 @@ bool MayFollowElidedWatch(const SessionState& session, const Request& request) {
           (command->Is(commands::kReadOnly) && !command->Is(commands::kBlocking)));
 }
 
-// Ends the pass before its elided WATCH. The requests since then have added no record, and no reply has left.
+// Rewinds the pass to its elided WATCH. The requests since then have added no record, and none of
+// their replies has been sent.
 void TakeBackWatch(Batch& batch) {
   const size_t watch = batch.session().TakeBackElidedWatch();
   while (batch.pass.next > watch) {
@@ -62,8 +63,8 @@ void DecideTracking(SessionState& session, Request& request) {
   request.tracked = session.tracking().Decide(*request.command);
 }
 
-// A leader change has lost the deletion of the expired keys that the next read met. The read
-// proposes it again under the next leader, because it would show the keys otherwise.
+// Handles a deletion of expired keys that a leader change has lost. The read that met the keys
+// proposes it again under the next leader, because it would otherwise return them.
 void RetryExpiry(Batch& batch) {
   constexpr int kFailuresMax = 5;
   if (batch.pass.removals.empty()) return;
@@ -73,7 +74,8 @@ void RetryExpiry(Batch& batch) {
   if (++read.expiry_failures == kFailuresMax) batch.pass.reads_refused = true;
 }
 
-// Replaces the request's reply, which starts at `begin`, by `error`, unless that is empty or the command has failed.
+// Replaces the request's reply, which starts at `begin`, by `error`. Does nothing if `error` is
+// empty or the command has failed.
 void ReportIncompleteChange(Batch& batch, const Request& request, size_t begin,
                             std::string_view error) {
   std::string& replies = batch.outcome.replies;
@@ -356,7 +358,7 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   Pass& pass = batch.pass;
   if (LogsBlockingCommand(batch)) {
     parts_.blocking->EndWait(batch);
-    // The command never reached the log, so a blocked client waits on for the next leader.
+    // The command never reached the log, so the client stays blocked until there is a new leader.
     if (error == ProposalError::kNotLeader && batch.wait.waited()) return RunAgain(batch);
   }
 
@@ -380,7 +382,8 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
     if (request.state == RequestState::kAnswered) {
       batch.AppendEarlyReply(request);
     } else if (unknown && !batch.session().reports_unknown()) {
-      // A client takes any error for proof that nothing happened, but knows what a broken connection means.
+      // Clients take an error as proof that nothing happened, but treat a broken connection as an
+      // unknown outcome.
       parts_.recorder->counters().RecordError(text);
       batch.session().CloseAfterReply();
       break;
@@ -389,7 +392,7 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
       parts_.recorder->counters().RecordError(text);
     }
   }
-  // The request that needed the eviction would fail in the same way. After a leader change it tries
+  // The request that waits for memory would fail in the same way. After a leader change it tries
   // again.
   if (pass.reservation.awaited && !unknown) {
     pass.encoded.clear();

@@ -50,7 +50,8 @@ void CallAuditor::OnNested(const commands::ScriptCommand& command,
   if (!call) return;
   call->db = command.db;
   call->context = "script";
-  // Further calls are counted by their kind, so that a script cannot hide one behind many others.
+  // Further calls are counted per command and result, so that a script cannot hide one call among
+  // many others.
   if (nested->size() >= kSingleCallsMax) {
     const auto same =
         std::find_if(nested->begin() + kSingleCallsMax, nested->end(), [&](const AuditCall& other) {

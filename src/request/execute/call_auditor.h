@@ -12,7 +12,7 @@
 
 namespace kiwi::request {
 
-// Describes one command as its client sent it, alone or inside a transaction.
+// One command as its client sent it, alone or inside a transaction.
 struct Call {
   const commands::Command& command;
   commands::Args args;
@@ -39,7 +39,7 @@ class CallAuditor {
                   uint64_t log_index, std::vector<acl::AuditCall> nested) const;
   // Adds a script's command to `nested`, whose size stays bounded.
   void OnNested(const commands::ScriptCommand& command, std::vector<acl::AuditCall>* nested) const;
-  // Records a call that does not run. It ignores NOPERM, for which OnDenied is called.
+  // Records a call that does not run. Ignores NOPERM, which OnDenied records.
   void OnRefused(const SessionState& session, const Call& call, std::string_view error) const;
   void OnDenied(const SessionState& session, const Call& call, const acl::Denied& denied,
                 bool in_multi) const;

@@ -12,7 +12,7 @@
 
 namespace kiwi::request {
 
-// While an object lives, its thread runs a client's command, such as ACL SETUSER or MIGRATE.
+// Marks the calling thread as running a client's command, such as ACL SETUSER or MIGRATE.
 // ExecuteInternalWrite then guards each write by the client's user (raft::Guard).
 class ClientWriteScope {
  public:
@@ -28,7 +28,7 @@ class ClientWriteScope {
   ClientWriteScope(const ClientWriteScope&) = delete;
   ClientWriteScope& operator=(const ClientWriteScope&) = delete;
 
-  // Returns the calling thread's innermost object, or null.
+  // Returns the calling thread's innermost scope, or null.
   static ClientWriteScope* Current() { return current_; }
 
   bool IsFor(const commands::SessionView& session) const { return &session == &session_; }
@@ -46,8 +46,8 @@ class ClientWriteScope {
   }
   void NoteSharedChange(std::string incomplete) { incomplete_ = std::move(incomplete); }
   bool made_shared_change() const { return incomplete_.has_value(); }
-  // Returns SharedOutcome::incomplete of the last such change. The handler sees that change succeed, so that
-  // it undoes nothing, and its reply is replaced afterwards.
+  // Returns SharedOutcome::incomplete of the last shared change. The handler sees that change
+  // succeed, so that it undoes nothing, and its reply is replaced afterwards.
   std::string incomplete() const { return incomplete_.value_or(""); }
 
  private:

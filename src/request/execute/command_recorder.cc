@@ -38,7 +38,8 @@ int64_t RequestBytes(commands::Args args) {
   return static_cast<int64_t>(bytes);
 }
 
-// Returns true if an upload has freed the call's arguments. It began before any monitor did.
+// Returns true if an upload has freed the call's arguments, which it does if no monitor was
+// attached when it began.
 bool HasLostInput(const Batch& batch, const Call& call) {
   return batch.large_args != nullptr && !batch.large_args->keeps_input &&
          batch.ArgsOf(batch.requests[batch.large_request]).data() == call.args.data();

@@ -22,11 +22,11 @@
 
 namespace kiwi::request {
 
-// Holds the measures of a call that the command logs compare with their thresholds.
+// The measures of a call that the command logs compare with their thresholds.
 struct CallSize {
   int64_t elapsed_ns = 0;
   int64_t request_bytes = 0;
-  int64_t reply_bytes = 0;  // Parts that are written after the call count by their estimate.
+  int64_t reply_bytes = 0;  // Deferred parts count by their estimate.
 };
 
 // The class is thread-safe. Only the owner of a batch may pass it in.
@@ -48,8 +48,8 @@ class CommandRecorder {
   Step Reject(Batch& batch, Request& request, std::string_view error);
   // Works like Reject, but never wraps the error, because clients route by its code.
   Step RejectVerbatim(Batch& batch, Request& request, std::string_view error);
-  // Reports a missing permission. The caller then rejects the call. `sent` is the client's
-  // present request: the call's own command, or the EXEC of its transaction.
+  // Reports a missing permission. The caller then rejects the call. `sent` is the client's current
+  // request: the call's own command, or the EXEC of its transaction.
   void LogDenied(const SessionState& session, const commands::Command& sent, const Call& call,
                  const acl::Denied& denied, bool in_multi);
   // Reports that the client's certificate has logged `user` in, or names no enabled user.
@@ -59,7 +59,8 @@ class CommandRecorder {
   // Reports the requests of a pass whose proposal has failed, or has an unknown outcome.
   void NoteFailedPass(const Batch& batch, std::string_view error, bool unknown) const;
 
-  // Shows MONITOR a call that does not run now. A call that blocks is not shown again when it runs.
+  // Shows a call to MONITOR although it does not run now. A call that blocks is not shown again
+  // when it runs.
   void Show(const Batch& batch, const Call& call);
   bool monitored() const { return monitors_->any(); }
 
@@ -131,7 +132,7 @@ class CommandRecorder::Scope {
     std::vector<acl::Denied> denials;
     std::vector<SlowCall> slow_calls;
     std::vector<acl::AuditCall> audited;
-    std::string last_error;  // It is counted already if the script passes it on.
+    std::string last_error;  // Not counted again if the script returns it.
     uint64_t commands = 0;
   };
 
@@ -149,7 +150,7 @@ class CommandRecorder::Scope {
   const size_t deferred_before_;
   size_t unwritten_bytes_ = 0;
   const QueuedCommands* queue_ = nullptr;
-  std::unique_ptr<NestedCommands> script_;  // It is null unless the call may run a script.
+  std::unique_ptr<NestedCommands> script_;  // Null unless the call may run a script.
 };
 
 }  // namespace kiwi::request

@@ -18,16 +18,16 @@ struct LargeArgs {
   static std::unique_ptr<LargeArgs> Of(const commands::Command& command, commands::Args args);
 
   struct Argument {
-    size_t place = 0;        // This is the argument's index in the command.
-    std::string id;          // Identifies the upload.
+    size_t place = 0;        // The argument's index in the command.
+    std::string id;          // The id of the upload.
     std::string_view bytes;  // Points into the client's input.
   };
   std::vector<Argument> arguments;
-  // The command is logged in this form, which refers to the uploads by id.
+  // The logged form of the command, which refers to the uploads by id.
   std::vector<std::string_view> logged;
-  std::vector<std::string> texts;  // Owns the strings that `logged` adds to the arguments.
-  std::string error;               // The client gets this error if the upload has failed.
-  // Without this, the upload replaces most of each argument by zeros to save memory.
+  std::vector<std::string> texts;  // The strings that `logged` adds to the arguments.
+  std::string error;               // The error reply if the upload has failed.
+  // If false, the upload releases most of each argument's pages, which then read as zeros.
   bool keeps_input = false;
 };
 

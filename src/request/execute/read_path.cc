@@ -115,7 +115,8 @@ std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
     return std::nullopt;
   }
   if (batch.pass.read_grant < ReadGrant::kQuorum && !node_->ReadAllowed()) return std::nullopt;
-  if (!batch.session().user_is_current()) return std::nullopt;  // The guard decides instead.
+  // The write's guard checks the user.
+  if (!batch.session().user_is_current()) return std::nullopt;
   if (CurrentLoop() != nullptr && !IsShort(batch, request)) return batch.MoveToWorker();
 
   std::string& replies = batch.outcome.replies;
@@ -140,7 +141,7 @@ std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
   return Step::kDone;
 }
 
-// A script is left out, because it may take long in the applier anyway.
+// Scripts are not checked, because they may take long in the applier anyway.
 bool ReadPath::MayEnlarge(const Command& command, Args args, int db) const {
   if (!command.Is(commands::kWrite) || command.Is(commands::kScript)) return false;
   if (command.Is(commands::kAllStripes | commands::kLogged) ||
@@ -275,9 +276,9 @@ bool ReadPath::MustExpireFirst(const Batch& batch, const Request& request,
          (due.any() || (expired_left_.load(std::memory_order_relaxed) && !dispatcher_->paused()));
 }
 
-// A read waits only once, or keys that keep expiring could delay it for ever. While the log takes
-// no writes, the replicated clock stands still and the keys stay readable. Weak reads need no
-// leader, so they do not wait either.
+// A read waits only once, or keys that keep expiring could delay it forever. While the log takes no
+// writes, the replicated clock stands still and the keys stay readable. Weak reads need no leader,
+// so they do not wait either.
 bool ReadPath::MayExpire(const Batch& batch, const Request& request,
                          const keyspace::DueKeys& due) const {
   return !due.expired().empty() && !request.expiry_proposed && !node_->storage_failed() &&

@@ -22,7 +22,7 @@ namespace kiwi::request {
 // The class is thread-safe. Only the owner of a batch may pass it in.
 class ReadPath {
  public:
-  // Holds the lookups of one call, which are reported only if its reply is kept.
+  // The lookups of one call. They are reported only if its reply is kept.
   struct Lookups {
     keyspace::LookupCounts counts;
     std::vector<keyspace::MissedKey> missed;
@@ -40,7 +40,8 @@ class ReadPath {
 
   // Runs an admitted request, or attaches it to the log position of the pass's pending writes.
   Step Execute(Batch& batch, Request& request);
-  // Returns true unless a pending write of the pass may put a large value under another key, or change scripts or functions.
+  // Returns false if a pending write of the pass may create a large value, or change scripts or
+  // functions.
   bool WritesStaySmall(Batch& batch) const;
   // Answers a write that changes nothing, such as SADD of an existing member, without the log.
   // Returns nullopt if the write must be logged.
@@ -53,7 +54,7 @@ class ReadPath {
   // unless it is null.
   void Run(Batch& batch, const Call& call, const keyspace::AccessContext& access,
            commands::DeferredReply* deferred, protocol::ReplyWriter& reply);
-  // Run consists of these two steps. They are separate for callers that may discard the reply.
+  // The two halves of Run, for callers that may discard the reply.
   void Attempt(SessionState& session, const Call& call, keyspace::AccessContext access,
                Lookups* lookups, commands::DeferredReply* deferred, protocol::ReplyWriter& reply,
                commands::ScriptRun* script = nullptr);
@@ -84,7 +85,8 @@ class ReadPath {
   bool MayExpire(const Batch& batch, const Request& request, const keyspace::DueKeys& due) const;
   // Ends the pass with the deletions. The request runs again in the next pass.
   Step ExpireFirst(Batch& batch, Request& request, const keyspace::DueKeys& due);
-  // Notes that reads need no longer delete the keys that expired during a CLIENT PAUSE.
+  // Notes that all keys that expired during a CLIENT PAUSE are deleted, so reads can stop deleting
+  // them.
   void NoneExpiredLeft() { expired_left_.store(false, std::memory_order_relaxed); }
 
  private:

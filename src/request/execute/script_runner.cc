@@ -47,8 +47,8 @@ bool DependsOnPendingWrites(const Batch& batch, Args args, const ScriptTarget& t
   return !brings_text;
 }
 
-// Returns true if the call may publish while an earlier PUBLISH of the pass has not left yet. That one leaves when
-// its entry is applied here, and other nodes may have run the script by then.
+// Returns true if the call may publish before an earlier PUBLISH of the pass is sent. That message
+// is sent when its entry is applied here, and other nodes may have run the script by then.
 bool MayOvertakePublish(const Batch& batch, Args args, const ScriptTarget& target) {
   return batch.pass.attached_reads > 0 && MayPublish(args, target);
 }
@@ -83,7 +83,7 @@ Step ScriptRunner::Attach(Batch& batch, Request& request, const ScriptTarget& ta
     return Step::kEndPass;
   }
   if (const std::optional<Step> step = AdmitFlags(batch, request, target)) return *step;
-  batch.pass.slow = true;  // This call may take longer, and the applier cannot give it up.
+  batch.pass.slow = true;  // This call may be slow, and the applier cannot abandon it.
   return batch.LeaveToApplier(request, RequestState::kRead);
 }
 
@@ -162,7 +162,7 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
       protocol::ReplyWriter reply(&replies, request.resp_version);
       reads_->Attempt(batch.session(), call, reads_->Now(&due), &lookups, nullptr, reply, &run);
     }
-    // This comes after the run, because a script without keys holds no stripe.
+    // Check after the run, because a script without keys holds no stripe.
     if (reads_->SlotsChanged(batch)) {
       replies.resize(begin);
       return Step::kEndPass;
@@ -196,7 +196,8 @@ ScriptAdmission ScriptRunner::AdmissionOf(const Request& request) const {
           .renames = commands::Renames::Local().encoded()};
 }
 
-// Returns the form in the log of the call `args`, which belongs to `request`. It lives as long as the batch.
+// Returns the logged form of the call `args`, which belongs to `request`. The views live as long as
+// the batch.
 std::vector<std::string_view> ScriptRunner::LoggedArgs(Batch& batch, const Request& request,
                                                        Args args,
                                                        const ScriptTarget& target) const {

@@ -32,11 +32,12 @@ class ScriptRunner {
 
   // Runs an admitted EVAL, EVALSHA or FCALL, or a read-only variant.
   Step Execute(Batch& batch, Request& request);
-  // Runs and reports a call of `request` that is not logged, because it cannot write: an attached one, or one in a
-  // transaction. The caller holds all stripes.
+  // Runs and reports a script that is not logged because it cannot write. It is attached to a pass
+  // or part of a transaction. The caller holds all stripes.
   void RunInPlace(Batch& batch, const Request& request, const Call& call,
                   const keyspace::AccessContext& access, protocol::ReplyWriter& reply);
-  // Rejects a call inside MULTI if its program declares writes and this node refuses them. Returns nullopt otherwise.
+  // Rejects a call inside MULTI if its program declares writes and this node refuses them. Returns
+  // nullopt otherwise.
   std::optional<Step> AdmitQueued(Batch& batch, Request& request);
   // Gives the scripts and messages of `exec` their form for the log, after its memory was reserved.
   // Returns a step if EXEC must wait or has been rejected.

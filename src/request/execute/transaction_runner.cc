@@ -23,7 +23,7 @@ using protocol::ReplyWriter;
 
 namespace {
 
-// Gives the same result as Applier::ReplayTransaction on the other nodes, which see only the writes.
+// Must agree with Applier::ReplayTransaction on the other nodes, which see only the writes.
 bool FitsBudget(const QueuedCommands& queue, keyspace::Keyspace& keyspace,
                 const AccessContext& access) {
   commands::TransactionEstimate estimate(keyspace, access);

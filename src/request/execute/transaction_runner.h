@@ -41,8 +41,8 @@ class TransactionRunner {
   Step Execute(Batch& batch, Request& request);
   // Adds an admitted request to the session's open transaction.
   Step Enqueue(Batch& batch, Request& request);
-  // Runs the transaction of `exec`, whose stripes are held. `seed` is that of its log record.
-  // Unless `refusal` is empty, nothing runs, and it is the error reply.
+  // Runs the transaction of `exec`, whose stripes are held. `seed` is the seed of its log record.
+  // If `refusal` is not empty, it is the error reply and nothing runs.
   void Run(Batch& batch, const Request& exec, const keyspace::AccessContext& access, uint64_t seed,
            protocol::ReplyWriter& reply, std::string_view refusal = {});
   // Appends the record of a logged EXEC again, after its user has changed.

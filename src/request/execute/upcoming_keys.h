@@ -12,7 +12,7 @@
 
 namespace kiwi::request {
 
-// The class is not thread-safe. Each net loop has one instance for the requests of all its clients.
+// The class is not thread-safe.
 class UpcomingKeys {
  public:
   // Adds the request's first key. Returns false if args[1] is not a key or the collection is full.

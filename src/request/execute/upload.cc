@@ -103,7 +103,7 @@ void Upload::OnReply(const Piece& piece, std::string_view reply) {
   Advance();
 }
 
-// `reply` is an error, or the number of the argument's bytes that the keyspace holds.
+// A piece's reply is the number of the argument's bytes that the keyspace holds.
 void Upload::NoteReply(const Piece& piece, std::string_view reply) {
   const bool lost = IsUnknownOutcome(reply);
   reply.remove_suffix(2);  // Remove the CRLF.

@@ -24,7 +24,7 @@ class Upload {
   // Drops an upload whose command will never be logged. Call Node::WakeLog once after a series of
   // calls.
   static void Drop(raft::Node& node, const std::string& id);
-  // Drops the uploads of all large arguments in the same way.
+  // Calls Drop for each large argument.
   static void DropAll(raft::Node& node, const LargeArgs& args);
 
  private:
@@ -32,7 +32,7 @@ class Upload {
     size_t argument = 0;
     uint64_t begin = 0;
     uint64_t end = 0;
-    uint64_t growth = 0;  // Its share of the memory that admission has reserved for the command.
+    uint64_t growth = 0;  // The piece's share of the command's memory reservation.
   };
 
   Upload(raft::Node& node, MemoryBudget& budget, Dispatcher& dispatcher, Batch& batch);
@@ -55,12 +55,12 @@ class Upload {
   LargeArgs& args_;
 
   Mutex mu_;
-  size_t argument_ KIWI_GUARDED_BY(mu_) = 0;  // This argument is being uploaded.
-  uint64_t next_ KIWI_GUARDED_BY(mu_) = 0;    // The next piece starts at this offset.
-  uint64_t held_ KIWI_GUARDED_BY(mu_) = 0;    // The keyspace holds this many of its bytes.
-  int under_way_ KIWI_GUARDED_BY(mu_) = 0;    // This many pieces are in flight.
+  size_t argument_ KIWI_GUARDED_BY(mu_) = 0;  // The argument that is being uploaded.
+  uint64_t next_ KIWI_GUARDED_BY(mu_) = 0;    // The offset of the next piece.
+  uint64_t held_ KIWI_GUARDED_BY(mu_) = 0;    // The argument's bytes that the keyspace holds.
+  int under_way_ KIWI_GUARDED_BY(mu_) = 0;    // Pieces in flight.
   bool proposing_ KIWI_GUARDED_BY(mu_) = false;
-  // This is set if pieces were lost. Once none is in flight, the upload resumes from held_.
+  // Set if pieces were lost. Once none is in flight, the upload resumes from held_.
   bool repeats_ KIWI_GUARDED_BY(mu_) = false;
   int repeats_left_ KIWI_GUARDED_BY(mu_);
   // The end of the argument's pages that have been returned to the system.

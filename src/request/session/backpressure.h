@@ -10,8 +10,7 @@
 
 namespace kiwi::request {
 
-// These are the upper bounds of the histogram of pause durations. An extra bucket holds longer
-// pauses.
+// Upper bounds of the histogram of pause durations. An extra bucket holds longer pauses.
 inline constexpr std::array<int64_t, 5> kPauseBoundsMs = {1, 10, 100, 1'000, 10'000};
 inline constexpr size_t kPauseBuckets = kPauseBoundsMs.size() + 1;
 
@@ -28,7 +27,7 @@ class Pauses {
 
   uint64_t events() const { return events_.load(kRelaxed); }
   size_t now() const { return now_.load(kRelaxed); }
-  // These methods return the total duration of the ended pauses and of the ongoing ones.
+  // The total duration of the ended pauses, and of the ongoing ones.
   int64_t ended_us() const { return ended_us_.load(kRelaxed); }
   int64_t current_us(int64_t now_ns) const;
   // The maximum and the histogram cover only pauses that have ended.
@@ -40,7 +39,7 @@ class Pauses {
 
   std::atomic<uint64_t> events_{0};
   std::atomic<size_t> now_{0};
-  std::atomic<int64_t> began_us_{0};  // Sums the start times of the ongoing pauses.
+  std::atomic<int64_t> began_us_{0};  // The sum of the start times of the ongoing pauses.
   std::atomic<int64_t> ended_us_{0};
   std::atomic<int64_t> longest_us_{0};
   std::array<std::atomic<uint64_t>, kPauseBuckets> buckets_{};
@@ -68,7 +67,7 @@ class LatencySum {
   std::atomic<uint64_t> count_{0};
 };
 
-// Summarizes the latency of batches that backpressure delayed, and of all others.
+// The mean latency of the batches that backpressure delayed, and of all others.
 struct BatchLatencies {
   uint64_t delayed_count = 0;
   int64_t delayed_mean_us = 0;
@@ -78,11 +77,11 @@ struct BatchLatencies {
 struct Backpressure {
   Pauses full;                              // A priority level of the channel was full.
   Pauses unread;                            // A client left too many replies unread.
-  std::atomic<size_t> waiting_requests{0};  // Counts the requests that a full level holds back.
-  // Counts the bytes of input buffered for clients that must read their replies first.
+  std::atomic<size_t> waiting_requests{0};  // Requests that a full level holds back.
+  // Bytes of input buffered for clients that must read their replies first.
   std::atomic<int64_t> read_ahead{0};
-  // These stats cover loops that have ended. LoopState has those of running loops.
-  LatencySum delayed;  // Covers the batches that waited for room in their level.
+  // Latencies of the loops that have ended. LoopState has those of running loops.
+  LatencySum delayed;  // Batches that waited for room in their level.
   LatencySum others;
 };
 

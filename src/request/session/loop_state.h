@@ -27,7 +27,7 @@ class LoopState {
     virtual uint64_t id() const = 0;
     // Tells a waiting session that the pause has ended.
     virtual void Resubmit() = 0;
-    // The loop calls this once a second.
+    // Called once a second.
     virtual void Tick(int64_t now_ms) = 0;
     // Closes the connection, for CLIENT KILL or shutdown.
     virtual void CloseSoon(std::string_view reason) = 0;
@@ -86,7 +86,7 @@ class LoopState {
   std::atomic<uint64_t> response_ns_{0};
   std::atomic<uint64_t> responses_{0};
 
-  // These fields belong to the thread that calls TakeResponseUs and TakeDelayUs.
+  // Used only by the thread that calls TakeResponseUs and TakeDelayUs.
   uint64_t seen_response_ns_ = 0;
   uint64_t seen_responses_ = 0;
   uint64_t seen_events_ = 0;

@@ -19,7 +19,7 @@
 
 namespace kiwi::request {
 
-// Says where the reply to a request comes from.
+// Where the reply to a request comes from.
 enum class RequestState : uint8_t {
   kWaiting,   // The request has not been executed yet.
   kAnswered,  // The reply is in Pass::side at [side_begin, side_end), or already in the replies.
@@ -30,31 +30,31 @@ enum class RequestState : uint8_t {
 
 struct Request {
   // --- as parsed ---
-  const commands::Command* const command;  // This is null for an unknown command.
+  const commands::Command* const command;  // Null for an unknown command.
   const uint32_t first_arg;
   const uint32_t arg_count;
-  // If this is set, the only argument is the error text, and the connection will close.
+  // If set, the only argument is the error text, and the connection will close.
   const bool protocol_error = false;
 
   // --- as executed ---
   RequestState state = RequestState::kWaiting;
-  uint8_t resp_version = 2;      // The session used this protocol version at execution.
+  uint8_t resp_version = 2;      // The session's protocol version at execution.
   bool suppressed = false;       // CLIENT REPLY OFF or SKIP drops the reply.
   bool expiry_proposed = false;  // The read now judges expiry by the replicated clock alone.
-  uint8_t expiry_failures = 0;   // Counts deletions of expired keys lost in a leader change.
+  uint8_t expiry_failures = 0;   // Deletions of expired keys that a leader change has lost.
   bool suppression_decided = false;
   bool tracking_decided = false;
-  bool reported = false;       // Statistics have counted this WATCH or MULTI, which may run again.
+  bool reported = false;       // The statistics already count this WATCH or MULTI.
   bool tracked = false;        // CLIENT TRACKING reports changes of the keys that it reads.
   bool out_of_memory = false;  // MemoryLimiter::Reserve has failed.
   bool on_replica = false;     // See Placement::on_replica.
-  int db = 0;                  // The session had selected this database at execution.
+  int db = 0;                  // The session's database at execution.
   uint32_t side_begin = 0;
   uint32_t side_end = 0;
   // EXEC keeps its transaction until the batch ends, because deferred replies may use the
   // arguments.
   std::unique_ptr<Transaction> transaction;
-  // Scripts, ONCE and writes with uploads have another form in the log. Otherwise this is empty.
+  // The logged form of a script, a ONCE or a write with uploads. Empty for other commands.
   std::vector<std::string_view> logged_args;
 
   bool is_exec() const { return command != nullptr && command->Is(commands::Special::kExec); }
@@ -116,7 +116,7 @@ class Requests {
   std::vector<std::string_view> args_;
   std::vector<Request> items_;
   net::InputBlock block_;
-  std::deque<std::string> kept_;  // Owns the strings that replace arguments.
+  std::deque<std::string> kept_;  // Strings that replace arguments.
   size_t input_bytes_ = 0;
   runtime::Priority priority_ = runtime::Priority::kNormal;
   bool slow_ = false;

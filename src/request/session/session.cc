@@ -27,7 +27,6 @@ namespace {
 
 // While a batch is in flight, the session reads ahead up to this many bytes.
 constexpr size_t kMaxInputAhead = 64 << 10;
-// One in this many batches is timed. Slow batches are always timed.
 constexpr uint8_t kTimedBatches = 16;
 // Replies of at least this many bytes are moved to the connection instead of copied.
 constexpr size_t kLargeReplies = 64 << 10;
@@ -51,12 +50,11 @@ Session::Session(const SessionServices* services, net::Connection* connection,
              &connection->loop(), this),
       batch_(this),
       last_active_ms_(record_->endpoint.created_ms) {
-  // Start at a varying count, or the first batch of every connection would be sampled.
   batches_ = static_cast<uint8_t>(record_->id);
   connection_->SetHandler(this);
   home_->Add(this);
-  // A certificate logs in by a batch without requests, which waits for current users as AUTH does.
-  // No input is parsed before, because the parser's limits depend on the login.
+  // A certificate logs in through an empty batch, which waits for current users as AUTH does. No
+  // input is parsed until then, because the parser's limits depend on the login.
   if (!state_.certificate_users().empty() && !services_.dispatcher->draining())
     Submit(SystemClock().MonotonicNs(), /*again=*/false);
 }
@@ -112,7 +110,8 @@ void Session::OnClosed(net::Connection& connection, const Status& reason) {
   DeleteIfDone();
 }
 
-// A worker must first drop any deferred replies, because that takes locks.
+// Deletes a closed session once its batch is back. A worker must first drop any deferred replies,
+// because that takes locks.
 void Session::DeleteIfDone() {
   if (!state_.closed() || batch_under_way_) return;
   if (batch_.outcome.deferred.pending() && !services_.dispatcher->draining()) {
@@ -123,7 +122,7 @@ void Session::DeleteIfDone() {
     return;
   }
   if (batch_.outcome.deferred.pending()) services_.dispatcher->OnBatchBack();
-  // A revocation may have closed the connection without a request that noticed it.
+  // Audit a revocation that closed the connection before any request noticed it.
   if (services_.audit->enabled()) (void)state_.FollowUser();
   // If the client had its turn in a blocked queue, pass the turn on.
   services_.blocked->CommandDone(batch_, BlockedClients::Outcome::kFailed);
@@ -453,7 +452,7 @@ void Session::OnPassDone() {
     if (OverOutputLimit(now_ns / 1'000'000)) return;
   }
   // Push messages wait for the end of the batch. A pass may only have prepared the next request,
-  // whose reply must precede the messages that this caused.
+  // whose reply must precede the messages that the preparation caused.
   const bool answered = !outcome.deferred.pending() && batch_.finished();
   if (answered) SendPushes(now_ns / 1'000'000);
   if (outcome.times.sampled) FinishStages();

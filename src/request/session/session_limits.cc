@@ -15,9 +15,10 @@ constexpr auto kRelaxed = std::memory_order_relaxed;
 
 constexpr size_t kMaxInputOfStrangers = size_t{1} << 20;
 constexpr size_t kMaxOutputOfStrangers = 64 << 10;
-// Stop reading ahead for a client while all others together hold more than this.
+// Read-ahead for a client stops while all other clients together hold more bytes than this.
 constexpr int64_t kReadAheadOfOthers = 32 << 20;
-// Close a client after this time if it reads no replies while its requests fill the input buffer.
+// A client is closed after this time if it reads no replies while its requests fill the input
+// buffer.
 constexpr int64_t kStuckMs = 10'000;
 // CLIENT LIST shows the peak reply size over this period, as Redis does.
 constexpr int64_t kReplyPeakMs = 5'000;

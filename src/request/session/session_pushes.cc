@@ -8,7 +8,7 @@
 namespace kiwi::request {
 namespace {
 
-// Messages of more bytes than this are not copied. All receivers share one buffer.
+// Larger push messages are not copied. All receivers share one buffer.
 constexpr size_t kCopiedMax = 16 << 10;
 
 }  // namespace
@@ -27,7 +27,7 @@ void Session::SendPushes(int64_t now_ms) {
   if (queue == nullptr) [[likely]]
     return;
   const bool resp3 = record_->resp_version.load(std::memory_order_relaxed) == 3;
-  // The subscriptions belong to a batch that waits, so the alert stays until that has ended.
+  // A waiting batch owns the subscriptions, so the alert stays set until that batch ends.
   if (!batch_under_way_ && !record_->Has(connection::ClientRecord::kCloseSoon) &&
       queue->TakeAlert()) {
     std::string notices;

@@ -15,16 +15,16 @@
 
 namespace kiwi::request {
 
-// Holds the commands between MULTI and EXEC. It copies their arguments, because the input buffer is
-// gone by the time of EXEC.
+// The commands between MULTI and EXEC. Their arguments are copied, because the input buffer is gone
+// by the time of EXEC.
 class QueuedCommands {
  public:
   struct Queued {
     const commands::Command* command = nullptr;
     std::vector<std::string> args;
-    int db = 0;           // ResolveDatabases sets this.
-    std::string refusal;  // If this is set, EXEC replies with it and skips the command.
-    // Scripts and messages have another form in the log. For other commands this is empty.
+    int db = 0;           // Set by ResolveDatabases.
+    std::string refusal;  // If set, EXEC replies with this error and skips the command.
+    // The logged form of a script or a message. Empty for other commands.
     std::vector<std::string_view> logged_args;
     // The internal write that stands for a change of replicated settings, or else empty.
     std::vector<std::string> settings_write;
@@ -34,7 +34,8 @@ class QueuedCommands {
       if (!settings_write.empty()) return {settings_write.begin(), settings_write.end()};
       return logged_args.empty() ? Args() : logged_args;
     }
-    // Returns the database that the command selects if there are `databases`, or else nullopt.
+    // Returns the database that the command selects, or nullopt unless it is a valid SELECT on a
+    // server with `databases` databases.
     std::optional<int> Selects(int databases) const;
     bool may_add_memory() const {
       return is_write() && command->Is(commands::kDenyOom | commands::kScript);
@@ -45,7 +46,8 @@ class QueuedCommands {
     }
   };
 
-  // EXEC answers the command with `refusal` instead of running it, unless that is empty.
+  // Queues a command. If `refusal` is not empty, EXEC replies with it instead of running the
+  // command.
   void Add(const commands::Command* command, commands::Args args, std::string_view refusal,
            std::vector<std::string> settings_write = {});
   // Returns how much a command adds to bytes(), which is never less than its size in the record.
@@ -90,7 +92,7 @@ class QueuedCommands {
 
 struct Watch {
   int db = 0;
-  uint64_t index = 0;  // This was the last applied log index when the key was watched.
+  uint64_t index = 0;  // The last applied log index at the time of WATCH.
   bool existed = false;
   std::string key;
 
@@ -110,7 +112,7 @@ struct Transaction {
   QueuedCommands queue;
   std::unordered_set<Watch, Watch::Hash> watches;
   size_t watch_bytes = 0;
-  // The first request of the present pass that is a WATCH, but has added no watches (batch.h).
+  // The first WATCH of the current pass that was elided, and so has added no watches (batch.h).
   std::optional<size_t> elided_watch;
 
   // Adds a watch unless the key is watched already. Replacing the earlier watch would lose the

@@ -36,7 +36,8 @@ std::string Commands(const std::vector<std::string>& rules) {
   return fmt::to_string(fmt::join(CommandRules(UserOf(rules).selectors[0]), " "));
 }
 
-// "" if the user may run it, else what is refused: "command get", "key a", "channel c".
+// Returns "" if the user may run the command, or else the denial, such as "command get", "key a" or
+// "channel c".
 std::string Refused(const std::vector<std::string>& rules, const std::vector<std::string>& words) {
   const std::vector<std::string_view> args(words.begin(), words.end());
   const commands::Command* const command = commands::CommandTable::Get().Find(args);
@@ -89,13 +90,12 @@ TEST(AclRules, NamesOfCommandsAreChecked) {
   EXPECT_EQ(ErrorOf("+select|"), AclError::kSyntax);
   EXPECT_EQ(ErrorOf("-select|0"), AclError::kUnknownName);
   EXPECT_EQ(ErrorOf("+_user-set"), AclError::kUnknownName) << "the server's own";
-  // Apply takes what another version may know.
+  // The applier accepts names that another version may know.
   AclUserRules user = NewUser({});
   EXPECT_EQ(ApplyAclRule("+nosuch", {.check_names = false}, &user), AclError::kNone);
   EXPECT_EQ(CommandRules(user.selectors[0]), std::vector<std::string>{"-@all"});
 }
 
-// However often a user is changed, its rules stay as short as what they say.
 TEST(AclRules, RepeatedRulesDoNotPileUp) {
   AclUserRules user = NewUser({});
   for (int i = 0; i < 100; ++i) {
@@ -107,7 +107,7 @@ TEST(AclRules, RepeatedRulesDoNotPileUp) {
             (std::vector<std::string>{"-get", "+config", "+@read", "+select|0"}));
 }
 
-TEST(AclRules, RecordsReadBack) {
+TEST(AclRules, RecordsRoundTrip) {
   const AclUserRules user =
       UserOf({"on", ">a", ">b", "~x", "%R~y", "&c", "+@all", "-get", "(+get ~z*)", "()"});
   AclUserRules read;
@@ -136,7 +136,7 @@ TEST(AclPermissions, CommandsAndCategories) {
   EXPECT_EQ(Refused({}, {"auth", "x"}), "") << "always allowed";
 }
 
-TEST(AclPermissions, KeysByWhatIsDoneToThem) {
+TEST(AclPermissions, KeyPatternsDistinguishReadsAndWrites) {
   const std::vector<std::string> rules = {"+@all", "%R~r*", "%W~w*", "~rw*"};
   EXPECT_EQ(Refused(rules, {"get", "r1"}), "");
   EXPECT_EQ(Refused(rules, {"get", "w1"}), "key w1");
@@ -153,7 +153,7 @@ TEST(AclPermissions, KeysByWhatIsDoneToThem) {
   EXPECT_EQ(Refused(rules, {"bitfield", "r1", "set", "u8", "0", "1"}), "key r1");
 }
 
-TEST(AclPermissions, OneSelectorMustAllowAll) {
+TEST(AclPermissions, OneSelectorMustAllowWholeCall) {
   const std::vector<std::string> rules = {"(+get ~a)", "(+set ~b)"};
   EXPECT_EQ(Refused(rules, {"get", "a"}), "");
   EXPECT_EQ(Refused(rules, {"set", "b", "1"}), "");
@@ -169,7 +169,7 @@ TEST(AclPermissions, Channels) {
   EXPECT_FALSE(permissions.AllowsChannel("news:1*", true));
 }
 
-TEST(AclPermissions, OnlyAllOfEverythingIsUnrestricted) {
+TEST(AclPermissions, UnrestrictedNeedsAllPermissions) {
   EXPECT_TRUE(AclPermissions(OpenUser()).unrestricted());
   EXPECT_TRUE(AclPermissions(UserOf({"+@all", "~*", "&*"})).unrestricted());
   EXPECT_FALSE(AclPermissions(UserOf({"+@all", "~*"})).unrestricted());
@@ -178,7 +178,7 @@ TEST(AclPermissions, OnlyAllOfEverythingIsUnrestricted) {
   EXPECT_TRUE(AclPermissions(UserOf({"(+@all ~* &*)"})).unrestricted());
 }
 
-TEST(AclPermissions, DescribedInTheOrderOfTheRules) {
+TEST(AclPermissions, DescriptionKeepsRuleOrder) {
   EXPECT_EQ(Commands({}), "-@all");
   EXPECT_EQ(Commands({"+memory|doctor"}), "-@all +memory|doctor");
   EXPECT_EQ(Commands({"+memory|doctor", "+memory"}), "-@all +memory");
@@ -221,7 +221,7 @@ TEST(AclUsers, FollowTheRecords) {
   EXPECT_EQ(deleted, std::vector<std::string>{"bob"});
 }
 
-TEST(AclUsers, AHeldDefaultUserHidesTheRecords) {
+TEST(AclUsers, HeldDefaultUserOverridesRecord) {
   keyspace::Keyspace keyspace(keyspace::KeyspaceOptions{.hash_seed = 7});
   AclUsers users;
   users.Follow(&keyspace.records());
@@ -274,7 +274,7 @@ TEST(AclFile, ReadsWhatItWrites) {
   EXPECT_EQ(again, users);
 }
 
-TEST(AclFile, TellsAllErrors) {
+TEST(AclFile, ReportsAllErrors) {
   AclUserTable users;
   const std::string errors =
       ParseAclFile("alice on\nuser bob +nosuch\nuser bob on\nuser eve (+get\nuser joe >pw %x\n",
@@ -317,7 +317,7 @@ TEST_F(AclCommandTest, WrongRulesChangeNothing) {
   EXPECT_EQ(Do("ACL GETUSER bob"), "nil");
 }
 
-TEST_F(AclCommandTest, WhoeverDeletesItselfIsToldAndClosed) {
+TEST_F(AclCommandTest, DeletingOwnUserRepliesThenCloses) {
   Do("ACL SETUSER bob on nopass +@all");
   EXPECT_EQ(Do("ACL DELUSER default"), "-ERR The 'default' user cannot be removed");
   EXPECT_EQ(Do("AUTH bob x"), "OK");
@@ -390,7 +390,7 @@ TEST_F(AclCommandTest, ConfiguredUsersFollowTheirFile) {
   EXPECT_EQ(Users(keyspace()), "default fromfile madelater ") << "the first one counts";
   EXPECT_FALSE(server.acl_users.Default()->open());
 
-  apply(kFileUsersCommand, {});  // the lines are gone
+  apply(kFileUsersCommand, {});  // The configuration names no users.
   EXPECT_EQ(Users(keyspace()), "default madelater ");
   EXPECT_TRUE(server.acl_users.Default()->open());
   apply(kReplaceUsersCommand, {{"eve", locked}});

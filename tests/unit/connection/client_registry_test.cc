@@ -14,7 +14,7 @@ ClientEndpoint From(std::string address) {
       .address = std::move(address), .local_address = "127.0.0.1:6379", .fd = 9, .created_ms = 0};
 }
 
-TEST(ClientRegistryTest, ListsByIdAndForgetsWhoLeft) {
+TEST(ClientRegistryTest, ListsByIdAndOmitsRemovedClients) {
   ClientRegistry registry;
   const auto first = registry.Add(From("10.0.0.1:1"), [](uint64_t) {});
   const auto second = registry.Add(From("10.0.0.2:2"), [](uint64_t) {});
@@ -30,7 +30,7 @@ TEST(ClientRegistryTest, ListsByIdAndForgetsWhoLeft) {
   EXPECT_EQ(clients[1].address, "10.0.0.3:3");
 }
 
-TEST(ClientRegistryTest, ShowsWhatTheSessionStored) {
+TEST(ClientRegistryTest, ListsValuesThatSessionStored) {
   ClientRegistry registry;
   const auto record = registry.Add(From("10.0.0.1:1"), [](uint64_t) {});
   record->SetName("worker-1");
@@ -49,7 +49,7 @@ TEST(ClientRegistryTest, ShowsWhatTheSessionStored) {
   EXPECT_NE(line.find(" priority=high"), std::string::npos) << line;
 }
 
-TEST(ClientRegistryTest, KillsOthersAndLeavesItselfToItsSession) {
+TEST(ClientRegistryTest, KillCountsButDoesNotCloseCaller) {
   ClientRegistry registry;
   std::vector<uint64_t> closed;
   auto close = [&](uint64_t id) { closed.push_back(id); };
@@ -77,7 +77,7 @@ TEST(ClientRegistryTest, KillsOthersAndLeavesItselfToItsSession) {
   EXPECT_EQ(registry.Kill(but_me, self->id, 0), 1u);
 }
 
-TEST(ClientRegistryTest, ThreadsComeAndGoWhileOthersList) {
+TEST(ClientRegistryTest, ListsWhileThreadsAddAndRemoveClients) {
   ClientRegistry registry;
   std::vector<std::thread> threads;
   for (int t = 0; t < 3; ++t) {

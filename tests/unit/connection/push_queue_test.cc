@@ -18,7 +18,7 @@ namespace {
 
 constexpr size_t kPublishers = 3;
 
-// Moves to the other loop whenever it has been sent something.
+// A client that moves to the other loop whenever it receives a message.
 class MovingClient final : public PushQueue::Receiver {
  public:
   MovingClient(const ClientSettings* settings, std::array<net::Loop, 2>* loops)
@@ -79,7 +79,7 @@ TEST(PushQueueTest, ClientsThatMoveGetAllMessagesInOrder) {
   for (MovingClient& client : clients) client.queue().Close();
 }
 
-TEST(PushQueueTest, NothingReachesAClientThatIsGone) {
+TEST(PushQueueTest, ClosedQueueDeliversNothing) {
   const ClientSettings settings(DebugAccess::kNo);
   std::array<net::Loop, 2> loops{net::Loop({.name = "one"}), net::Loop({.name = "two"})};
   ASSERT_TRUE(loops[0].Start().ok());

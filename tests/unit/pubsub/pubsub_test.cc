@@ -37,7 +37,7 @@ class Listener final : public connection::PushQueue::Receiver {
     channels_->Remove(subscriptions_[i].first, subscriptions_[i].second.get());
     subscriptions_.erase(subscriptions_.begin() + static_cast<std::ptrdiff_t>(i));
   }
-  // All that has arrived, "(too much)" if the queue has overflowed.
+  // Returns the messages that have arrived, or "(too much)" if the queue has overflowed.
   std::string Take() {
     connection::PushQueue::Wake();
     std::vector<connection::PushMessage> messages;
@@ -130,7 +130,7 @@ TEST_F(PubsubTest, DeliversToChannelsAndPatterns) {
             "*3\r\n$8\r\nsmessage\r\n$4\r\nnews\r\n$1\r\ny\r\n");
 }
 
-TEST_F(PubsubTest, AMessageWaitsForTheEntryThatPublishedBeforeIt) {
+TEST_F(PubsubTest, DirectMessageWaitsForEarlierEntry) {
   Connect();
   Listener listener(&two.channels(), &settings);
   listener.Subscribe(Kind::kChannel, "news");
@@ -142,7 +142,7 @@ TEST_F(PubsubTest, AMessageWaitsForTheEntryThatPublishedBeforeIt) {
   EXPECT_NE(listener.Take(), "");
 }
 
-TEST_F(PubsubTest, AnEntryWaitsForTheMessagesThatItsProposerSentBeforeIt) {
+TEST_F(PubsubTest, LoggedMessageWaitsForEarlierDirectMessages) {
   Connect();
   Listener listener(&two.channels(), &settings);
   listener.Subscribe(Kind::kChannel, "news");
@@ -159,7 +159,7 @@ TEST_F(PubsubTest, AnEntryWaitsForTheMessagesThatItsProposerSentBeforeIt) {
   EXPECT_EQ(listener.Take(), News("e"));
 }
 
-TEST_F(PubsubTest, ABarrierThatDoesNotArriveDelaysMessagesOnlyOnce) {
+TEST_F(PubsubTest, LostBarrierDelaysMessagesOnlyOnce) {
   Connect();
   Listener listener(&two.channels(), &settings);
   listener.Subscribe(Kind::kChannel, "news");
@@ -174,7 +174,7 @@ TEST_F(PubsubTest, ABarrierThatDoesNotArriveDelaysMessagesOnlyOnce) {
   EXPECT_EQ(listener.Take(), News("ab"));
 }
 
-TEST_F(PubsubTest, NothingWaitsForTheBarrierOfANodeThatIsGone) {
+TEST_F(PubsubTest, IgnoresBarrierOfDisconnectedPeer) {
   Connect();
   Listener listener(&two.channels(), &settings);
   listener.Subscribe(Kind::kChannel, "news");
@@ -186,7 +186,7 @@ TEST_F(PubsubTest, NothingWaitsForTheBarrierOfANodeThatIsGone) {
   EXPECT_EQ(listener.Take(), News("a"));
 }
 
-TEST_F(PubsubTest, ANodeThatLagsHoldsMessagesWithinLimits) {
+TEST_F(PubsubTest, LaggingNodeHoldsMessagesWithinLimits) {
   Connect();
   Listener listener(&two.channels(), &settings);
   listener.Subscribe(Kind::kChannel, "news");
@@ -216,7 +216,7 @@ TEST_F(PubsubTest, SubscribersLeaveInAnyOrder) {
   EXPECT_FALSE(one.channels().has_listeners());
 }
 
-TEST_F(PubsubTest, AQueueOverItsLimitHoldsNothing) {
+TEST_F(PubsubTest, OverflowedQueueDropsItsMessages) {
   Listener listener(&one.channels(), &settings);
   listener.Subscribe(Kind::kChannel, "c");
   const std::string large(300'000, 'x');
@@ -224,7 +224,7 @@ TEST_F(PubsubTest, AQueueOverItsLimitHoldsNothing) {
   EXPECT_EQ(listener.Take(), "(too much)");
 }
 
-TEST_F(PubsubTest, OtherNodesHearAndCount) {
+TEST_F(PubsubTest, DeliversToAndCountsSubscribersOfPeers) {
   Listener early(&one.channels(), &settings);
   early.Subscribe(Kind::kChannel, "c");
   Connect();
@@ -240,11 +240,11 @@ TEST_F(PubsubTest, OtherNodesHearAndCount) {
   one.TellChanges();
   EXPECT_EQ(two.Publish(Kind::kChannel, "c", "x"), 1u);
   two.OnPeerSilent(1);
-  EXPECT_EQ(two.Publish(Kind::kChannel, "c", "x"), 0u);  // not counted, but heard while it is up
+  EXPECT_EQ(two.Publish(Kind::kChannel, "c", "x"), 0u);  // Delivered, but not counted.
   EXPECT_NE(late.Take(), "");
 }
 
-TEST_F(PubsubTest, CountsThatCouldNotBeSentAreSentAgain) {
+TEST_F(PubsubTest, ResendsCountsAfterFailedSend) {
   Connect();
   wire_one.busy = true;
   Listener listener(&one.channels(), &settings);
@@ -257,7 +257,7 @@ TEST_F(PubsubTest, CountsThatCouldNotBeSentAreSentAgain) {
   EXPECT_EQ(two.Subscribers(Kind::kChannel, "c"), 1u);
 }
 
-TEST_F(PubsubTest, ANodeThatTakesNothingLosesMessages) {
+TEST_F(PubsubTest, DropsMessagesForStalledPeer) {
   Connect();
   Listener listener(&two.channels(), &settings);
   listener.Subscribe(Kind::kChannel, "c");
@@ -269,7 +269,7 @@ TEST_F(PubsubTest, ANodeThatTakesNothingLosesMessages) {
   EXPECT_NE(listener.Take(), "");
 }
 
-TEST_F(PubsubTest, MalformedMessagesOfNodesAreIgnored) {
+TEST_F(PubsubTest, IgnoresMalformedPeerMessages) {
   for (const std::string& payload :
        {std::string(), std::string("\x07"), std::string("\x01\x01x"), std::string("\x00\xff", 2),
         std::string("\x00\x00\x01", 3), std::string("\x00\x00\x01z", 4)}) {

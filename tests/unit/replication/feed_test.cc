@@ -23,7 +23,8 @@ class ReplicationFeedTest : public ::testing::Test, public connection::PushQueue
     other_->Close();
   }
 
-  // SPOP is applied by the log entry. effects: null if nobody followed the commands when it began.
+  // Applies SPOP in the given log entry. `effects` is null if there was no stream when the command
+  // began.
   void Pop(uint64_t log_index, Effects* effects) {
     const std::vector<std::string_view> args = {"spop", "s"};
     const keyspace::Cause cause{.command = "spop", .args = args, .effects = effects};
@@ -43,7 +44,7 @@ class ReplicationFeedTest : public ::testing::Test, public connection::PushQueue
     commands::AppendCommand({"srem", "s", member}, &bytes);
     return bytes;
   }
-  // Nobody follows for longer than the backlog is kept.
+  // Lets the backlog expire without a replica.
   void Forget() {
     feed_.SetBacklog(1, 1);
     feed_.Maintain(1);
@@ -95,7 +96,7 @@ TEST_F(ReplicationFeedTest, StreamMayEndInTheMiddleOfACommand) {
   EXPECT_EQ(Taken(), "") << "the data contain what was noted before";
 }
 
-TEST_F(ReplicationFeedTest, ReplicaGetsWhatItsDataDoNotContain) {
+TEST_F(ReplicationFeedTest, ReplicaGetsChangesAfterItsCheckpoint) {
   feed_.Add(replica_);
   Remove(7, "a");
   feed_.Publish(false, "channel", "early");
@@ -109,7 +110,7 @@ TEST_F(ReplicationFeedTest, ReplicaGetsWhatItsDataDoNotContain) {
   EXPECT_EQ(start->offset + taken.size(), feed_.GetStats().stream.offset);
 }
 
-TEST_F(ReplicationFeedTest, ReplicaGoesOnWhereItWas) {
+TEST_F(ReplicationFeedTest, ReplicaResumesAtItsOffset) {
   feed_.Add(replica_);
   auto position = feed_.Start(*replica_, 7);
   ASSERT_TRUE(position.has_value());
@@ -126,8 +127,8 @@ TEST_F(ReplicationFeedTest, ReplicaGoesOnWhereItWas) {
   EXPECT_EQ(stats.partial_syncs_refused, 0u);
 }
 
-TEST_F(ReplicationFeedTest, ReplicaBeginsAnewIfItMissedTooMuch) {
-  feed_.SetBacklog(1, 3600);  // the least
+TEST_F(ReplicationFeedTest, ReplicaNeedsFullSyncBeyondBacklog) {
+  feed_.SetBacklog(1, 3600);  // The smallest backlog.
   feed_.Add(replica_);
   const auto position = feed_.Start(*replica_, 7);
   ASSERT_TRUE(position.has_value());
@@ -141,7 +142,7 @@ TEST_F(ReplicationFeedTest, ReplicaBeginsAnewIfItMissedTooMuch) {
   EXPECT_TRUE(feed_.Resume(replica_, feed_.GetStats().stream));
 }
 
-TEST_F(ReplicationFeedTest, StreamEndsOnceNobodyCanGoOn) {
+TEST_F(ReplicationFeedTest, StreamEndsWhenNoReplicaCanResume) {
   feed_.SetBacklog(1, 3600);
   feed_.Add(replica_);
   Remove(7, "a");
@@ -161,7 +162,7 @@ TEST_F(ReplicationFeedTest, StreamEndsOnceNobodyCanGoOn) {
   EXPECT_FALSE(feed_.Resume(replica_, again));
 }
 
-TEST_F(ReplicationFeedTest, OnlySilenceIsBrokenByAPing) {
+TEST_F(ReplicationFeedTest, PingsOnlyWhenIdle) {
   constexpr int64_t kHour = 3'600'000;
   feed_.SetPingPeriod(kHour);
   feed_.Add(replica_);

@@ -11,7 +11,7 @@ namespace {
 
 constexpr size_t kLeast = ReplicationStream::kBacklogBytesMin;
 
-TEST(ReplicationStreamTest, KeepsItsEnd) {
+TEST(ReplicationStreamTest, BacklogKeepsNewestBytes) {
   Random random(7);
   for (const size_t backlog : {size_t{1}, 3 * kLeast + 5}) {
     ReplicationStream stream(backlog);

@@ -13,7 +13,7 @@ constexpr int kGetId = 1;
 constexpr int kSetId = 2;
 constexpr int kCommands = 3;
 
-// Of ticks that lie so far apart that no rounding matters.
+// The timestamps are so far apart that rounding does not matter.
 constexpr uint64_t At(uint64_t n) { return n * 1'000'000; }
 int64_t Ns(uint64_t from, uint64_t to) {
   return static_cast<int64_t>(Ticks::ToNs(At(from), At(to)));
@@ -22,7 +22,7 @@ int64_t Of(const StageDurations& stages, Stage stage) {
   return stages.ns[static_cast<size_t>(stage)];
 }
 
-TEST(MeasureStages, AWriteGoesThroughAll) {
+TEST(MeasureStages, WriteHasAllStages) {
   const PassTimes times{.sampled = true,
                         .begun = At(1),
                         .submitted = At(2),
@@ -42,7 +42,7 @@ TEST(MeasureStages, AWriteGoesThroughAll) {
   EXPECT_EQ(sum, stages.total_ns);
 }
 
-TEST(MeasureStages, AReadHasNoStagesOfTheLog) {
+TEST(MeasureStages, ReadSkipsLogStages) {
   const StageDurations stages = MeasureStages(
       {.begun = At(1), .submitted = At(2), .dequeued = At(4), .completed = At(9)}, At(10));
   EXPECT_EQ(Of(stages, Stage::kPropose), -1);
@@ -51,14 +51,14 @@ TEST(MeasureStages, AReadHasNoStagesOfTheLog) {
   EXPECT_EQ(Of(stages, Stage::kApply), Ns(4, 9));
 }
 
-TEST(MeasureStages, ALaterPassWasParsedBefore) {
+TEST(MeasureStages, LaterPassSkipsParseStage) {
   const StageDurations stages =
       MeasureStages({.submitted = At(2), .dequeued = At(4), .completed = At(9)}, At(10));
   EXPECT_EQ(Of(stages, Stage::kParse), -1);
   EXPECT_EQ(Of(stages, Stage::kQueue), Ns(2, 4));
 }
 
-TEST(MeasureStages, WhatOthersCommittedBeforeTheOwnDiskHasItHasNoFsync) {
+TEST(MeasureStages, CommitBeforeLocalSyncSkipsFsyncStage) {
   const StageDurations stages = MeasureStages({.submitted = At(2),
                                                .dequeued = At(4),
                                                .completed = At(9),
@@ -68,7 +68,7 @@ TEST(MeasureStages, WhatOthersCommittedBeforeTheOwnDiskHasItHasNoFsync) {
   EXPECT_EQ(Of(stages, Stage::kCommit), Ns(5, 8));
 }
 
-TEST(MeasureStages, CountersOfTwoCoresMayDiffer) {
+TEST(MeasureStages, ToleratesClockSkewBetweenCores) {
   const StageDurations stages = MeasureStages(
       {.begun = At(5), .submitted = At(4), .dequeued = At(6), .completed = At(3)}, At(7));
   EXPECT_EQ(Of(stages, Stage::kParse), 0);

@@ -11,7 +11,7 @@ namespace {
 constexpr int kGet = 0;
 constexpr int kSet = 1;
 
-TEST(StatsTest, SumsWhatManyThreadsRecordEvenAfterTheyEnd) {
+TEST(StatsTest, KeepsCountsOfEndedThreads) {
   Stats stats(2);
   std::vector<std::thread> threads;
   for (int t = 0; t < 4; ++t) {
@@ -41,7 +41,7 @@ TEST(StatsTest, SumsWhatManyThreadsRecordEvenAfterTheyEnd) {
   EXPECT_EQ(stats.Total(Counter::kErrorReplies), 4u);
 }
 
-TEST(StatsTest, ACallThatEndsAfterAResetCountsFromThere) {
+TEST(StatsTest, CountsCallThatEndsAfterReset) {
   Stats stats(2);
   stats.Local().Record(kGet, 100);
   stats.Local().RecordError("-ERR unknown command");
@@ -89,7 +89,7 @@ TEST(StatsTest, PercentilesAreWithinSixPercent) {
   EXPECT_NEAR(latencies[0].us[1].second, 990, 70);
 }
 
-TEST(StatsTest, SinceTheStartAResetIsNotSeen) {
+TEST(StatsTest, SinceStartIgnoresReset) {
   Stats stats(kGet + 1);
   stats.Local().Record(kGet, 10);
   stats.Local().Add(Counter::kCommandsProcessed, 1);
@@ -100,7 +100,7 @@ TEST(StatsTest, SinceTheStartAResetIsNotSeen) {
   EXPECT_EQ(stats.CommandsSinceStart().at(0).calls, 1u);
 }
 
-TEST(StatsTest, DifferentErrorsAreBounded) {
+TEST(StatsTest, BoundsDistinctErrorCodes) {
   Stats stats(1);
   for (int i = 0; i < 1000; ++i) stats.Local().RecordError("E" + std::to_string(i) + " text");
   EXPECT_EQ(stats.Errors().size(), StatsBlock::kErrorCodesMax + 1);

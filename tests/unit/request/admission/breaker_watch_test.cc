@@ -46,7 +46,7 @@ class BreakerWatchTest : public ::testing::Test {
   BreakerWatch watch_{&breaker_};
 };
 
-TEST_F(BreakerWatchTest, EndsAreCountedByTheirKind) {
+TEST_F(BreakerWatchTest, CountsOutcomesByKind) {
   struct Row {
     BatchEnd end;
     int64_t after_ms;
@@ -74,7 +74,7 @@ TEST_F(BreakerWatchTest, EndsAreCountedByTheirKind) {
   }
 }
 
-TEST_F(BreakerWatchTest, WhatHangsFailsWhenItPassesItsTimeOutAndOnceOnly) {
+TEST_F(BreakerWatchTest, HungBatchFailsOnceAtTimeout) {
   std::vector<WatchedBatch> batches(4);
   for (size_t i = 0; i < 3; ++i) Begin(batches[i], Priority::kLow, 1000);
   Begin(batches[3], Priority::kNormal, 1000);
@@ -88,7 +88,7 @@ TEST_F(BreakerWatchTest, WhatHangsFailsWhenItPassesItsTimeOutAndOnceOnly) {
   EXPECT_EQ(Totals(Priority::kNormal, 1200).succeeded, 1U);
 }
 
-TEST_F(BreakerWatchTest, EndsComeInAnyOrder) {
+TEST_F(BreakerWatchTest, BatchesMayEndInAnyOrder) {
   std::vector<WatchedBatch> batches(5);
   for (size_t i = 0; i < 5; ++i) Begin(batches[i], Priority::kLow, 1000 + static_cast<int64_t>(i));
   End(batches[2], BatchEnd::kDone, 1010);
@@ -99,7 +99,7 @@ TEST_F(BreakerWatchTest, EndsComeInAnyOrder) {
   EXPECT_EQ(Totals(Priority::kLow, 1102).succeeded, 4U);
 }
 
-TEST_F(BreakerWatchTest, AProbeThatHangsOpensAgainAndOneThatEndsCloses) {
+TEST_F(BreakerWatchTest, HungProbeReopensAndFinishedProbeCloses) {
   std::vector<WatchedBatch> batches(3);
   for (auto& batch : batches) Begin(batch, Priority::kLow, 1000);
   watch_.Sweep(1101 * kNsPerMs);
@@ -122,7 +122,7 @@ TEST_F(BreakerWatchTest, AProbeThatHangsOpensAgainAndOneThatEndsCloses) {
   EXPECT_TRUE(breaker_.all_closed());
 }
 
-TEST_F(BreakerWatchTest, WhatIsNotWatchedCannotEnd) {
+TEST_F(BreakerWatchTest, IgnoresEndOfUnwatchedBatch) {
   WatchedBatch batch;
   End(batch, BatchEnd::kStorageError, 1000);
   EXPECT_EQ(Totals(Priority::kNormal, 1000).requests(), 0U);

@@ -23,7 +23,7 @@ class MemoryBudgetTest : public ::testing::Test {
   MemoryBudget budget_{&keyspace_};
 };
 
-TEST_F(MemoryBudgetTest, CountsWhatIsOnItsWay) {
+TEST_F(MemoryBudgetTest, CountsWritesInFlight) {
   for (const bool measured : {false, true}) {
     if (measured) budget_.Measure(kLimit);
     EXPECT_TRUE(budget_.Take(kLimit, 6 * kMb));
@@ -35,7 +35,7 @@ TEST_F(MemoryBudgetTest, CountsWhatIsOnItsWay) {
   }
 }
 
-TEST_F(MemoryBudgetTest, CountsWhatIsThere) {
+TEST_F(MemoryBudgetTest, CountsStoredData) {
   budget_.Measure(kLimit);
   Fill(8 * kMb);
   budget_.Measure(kLimit);

@@ -1,4 +1,5 @@
-// The applier on a thread that must not wait, beside a checkpoint whose disk is slower than it.
+// Tests the applier without a Raft node: invalid records, uploads, and a checkpoint that falls
+// behind.
 #include "request/apply/applier.h"
 
 #include <gtest/gtest.h>
@@ -75,8 +76,8 @@ std::string TransactionOf(uint64_t watched_db, uint64_t db,
   return record;
 }
 
-// Each of them ended every node that met it in the log, at every start again.
-const std::vector<std::string> kUnfit = {
+// Records that must have no effect. A crash on one of them would stop every node, at every start.
+const std::vector<std::string> kInvalidRecords = {
     Command(0, {"no-such-command", "a"}),
     Command(0, {"get", "key:1"}),
     Command(0, {"function"}),
@@ -89,9 +90,9 @@ const std::vector<std::string> kUnfit = {
     TransactionOf(99, 0, {"set", "key:1", "x"}),
 };
 
-TEST_F(ApplierTest, UnfitCommandsInTheLogHaveNoEffect) {
+TEST_F(ApplierTest, InvalidCommandsInLogHaveNoEffect) {
   std::string records;
-  for (const std::string& unfit : kUnfit) records += unfit;
+  for (const std::string& unfit : kInvalidRecords) records += unfit;
   ASSERT_TRUE(
       applier_
           .Apply(EntryWith(1, records + Command(0, {"set", "key:2", "new"})), {}, MayBlock::kYes)
@@ -100,7 +101,7 @@ TEST_F(ApplierTest, UnfitCommandsInTheLogHaveNoEffect) {
   EXPECT_TRUE(IsNew(2)) << "what stands behind them is applied";
 }
 
-TEST_F(ApplierTest, PositionsCountTheRecordsBehindAFailedGuard) {
+TEST_F(ApplierTest, PositionsCountRecordsSkippedByGuard) {
   std::string records;
   raft::AppendGuard({.user = "deleted", .digest = 1}, &records);
   records += Command(0, {"set", "key:0", "new"}) + TransactionOf(0, 0, {"set", "key:1", "new"});
@@ -111,7 +112,7 @@ TEST_F(ApplierTest, PositionsCountTheRecordsBehindAFailedGuard) {
   for (const int i : {0, 1, 2, 3, 4}) EXPECT_EQ(IsNew(i), i == 2 || i == 4) << i;
 }
 
-TEST_F(ApplierTest, AVoidEntryNamesItsRecordAndIsAKnownCommand) {
+TEST_F(ApplierTest, VoidEntryNamesItsRecordAndIsKnownCommand) {
   const raft::RecordPosition position{.index = 300, .record = 2};
   const raft::Entry entry{.term = 1, .index = 1, .data = raft::MakeVoid(position)};
   EXPECT_EQ(raft::ReadVoid(entry), position);
@@ -119,13 +120,13 @@ TEST_F(ApplierTest, AVoidEntryNamesItsRecordAndIsAKnownCommand) {
   EXPECT_TRUE(commands::CommandTable::Get().FindByName(applier_.Summarize(entry, 0).command));
 }
 
-TEST_F(ApplierTest, UnfitCommandsAreNotTakenFromOtherNodes) {
+TEST_F(ApplierTest, RejectsInvalidForwardedCommands) {
   const auto check = [this](std::string_view in) {
     raft::RecordReader reader;
     EXPECT_TRUE(reader.Next(&in));
     return applier_.CheckForwarded(reader, raft::kBaseFeatureLevel);
   };
-  for (const std::string& unfit : kUnfit) {
+  for (const std::string& unfit : kInvalidRecords) {
     EXPECT_EQ(check(unfit).code(), StatusCode::kInvalidArgument);
   }
   EXPECT_FALSE(check(TransactionOf(0, 0, {"_config-first", "databases", "1"})).ok())
@@ -135,7 +136,6 @@ TEST_F(ApplierTest, UnfitCommandsAreNotTakenFromOtherNodes) {
   EXPECT_TRUE(check(TransactionOf(15, 15, {"del", "key:1"})).ok());
 }
 
-// A command whose large arguments came before it.
 TEST_F(ApplierTest, UploadedArgumentsBecomeTheValue) {
   const auto apply = [this](raft::LogIndex index, const std::string& records) {
     ASSERT_TRUE(applier_.Apply(EntryWith(index, records), {}, MayBlock::kYes).ok());
@@ -180,12 +180,12 @@ TEST_F(ApplierTest, UploadedArgumentsBecomeTheValue) {
   }
 }
 
-TEST_F(ApplierTest, WhatACheckpointFallsBehindWithIsLeftToAThreadThatMayWait) {
+TEST_F(ApplierTest, NonBlockingApplyStopsWhenCheckpointFallsBehind) {
   const raft::Entry before = EntryOf(1, 0, 10);
   EXPECT_TRUE(applier_.Apply(before, {}, MayBlock::kNo).ok());
   applier_.BeginCheckpoint({.index = 1, .term = 1, .membership = {}}, MayBlock::kYes);
 
-  // The checkpoint's thread does not come to write: what it needs would have to be written here.
+  // The checkpoint thread never runs, so the applier would have to write the old pages itself.
   const raft::Entry many = EntryOf(2, 0, kKeys);
   EXPECT_EQ(applier_.Apply(many, {}, MayBlock::kNo).code(), StatusCode::kBusy);
   EXPECT_EQ(checkpointer_.progress().bytes_written, 0u);

@@ -7,7 +7,7 @@ namespace {
 
 constexpr int64_t kMs = 1'000'000;
 
-TEST(Pauses, TellWhatEndedAndWhatWaitsNow) {
+TEST(Pauses, SeparatesEndedFromOngoingPauses) {
   Pauses pauses;
   pauses.Begin(1000 * kMs);
   pauses.Begin(1010 * kMs);
@@ -27,7 +27,7 @@ TEST(Pauses, TellWhatEndedAndWhatWaitsNow) {
   EXPECT_EQ(pauses.events(), 2U);
 }
 
-TEST(Pauses, AreSortedByDuration) {
+TEST(Pauses, BucketsPausesByDuration) {
   Pauses pauses;
   for (const int64_t us : {0, 999, 1000, 1001, 10'000, 99'000, 10'000'000, 10'000'001}) {
     pauses.Begin(0);
@@ -37,7 +37,7 @@ TEST(Pauses, AreSortedByDuration) {
   EXPECT_EQ(counts, (std::array<uint64_t, kPauseBuckets>{3, 2, 1, 0, 1, 1}));
 }
 
-TEST(LatencySum, IsAMean) {
+TEST(LatencySum, ComputesMean) {
   LatencySum loop;
   EXPECT_EQ(loop.mean_us(), 0);
   loop.Add(1 * kMs);

@@ -28,7 +28,7 @@ TEST(RequestsTest, FastCommandsOnTheKeyspaceAreNotSlow) {
   EXPECT_EQ(requests.ArgsOf(requests[1]).size(), 3u);
 }
 
-TEST(RequestsTest, OneSlowCommandMakesAllSlow) {
+TEST(RequestsTest, OneSlowCommandMakesBatchSlow) {
   Requests requests;
   Add(&requests, {"get", "a"});
   Add(&requests, {"keys", "*"});
@@ -48,7 +48,7 @@ TEST(RequestsTest, CommandsThatWaitHaveTheirOwnPace) {
   EXPECT_FALSE(requests.on_keyspace());
 }
 
-TEST(RequestsTest, KeepsTheTextsThatReplaceArguments) {
+TEST(RequestsTest, OwnsReplacedArguments) {
   Requests requests;
   Add(&requests, {"get", "a"});
   Add(&requests, {"get", "b"});

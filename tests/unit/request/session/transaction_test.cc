@@ -13,7 +13,7 @@ void Queue(const std::vector<std::string>& words, Transaction* transaction) {
   transaction->queue.Add(commands::CommandTable::Get().Find(args), args, /*refusal=*/"");
 }
 
-TEST(TransactionTest, IsSlowWhenItsPartsAreManyOrLarge) {
+TEST(TransactionTest, IsSlowWithManyOrLargeCommands) {
   Transaction few;
   for (int i = 0; i < 50; ++i) Queue({"SET", "key", "value"}, &few);
   EXPECT_FALSE(few.slow());
