@@ -10,12 +10,22 @@
 #include <string_view>
 #include <vector>
 
-#include "acl/audit_file.h"
 #include "acl/permissions.h"
 #include "base/clock.h"
+#include "base/status.h"
 #include "commands/core/command.h"
 
 namespace kiwi::acl {
+
+class AuditFile;
+
+struct AuditStats {
+  uint64_t written_lines = 0;
+  uint64_t queued_bytes = 0;
+  uint64_t write_errors = 0;
+  uint64_t lost_by_overflow = 0;  // Lines that did not fit into the queue.
+  uint64_t lost_by_rate = 0;      // Lines of class kStranger that exceeded the rate.
+};
 
 struct AuditOptions {
   std::string file;         // Empty if the audit log is off.
@@ -64,14 +74,15 @@ struct AuditCall {
 class AuditLog {
  public:
   // The clock must outlive the object.
-  AuditLog(AuditOptions options, Clock* clock) : options_(std::move(options)), clock_(clock) {}
+  AuditLog(AuditOptions options, Clock* clock);
+  ~AuditLog();
 
   // Opens the file, if the options name one, and writes the line "start".
   Status Open();
   // Writes the line "stop", and waits briefly for the disk.
   void Close();
   bool enabled() const { return file_ != nullptr; }
-  AuditStats stats() const { return enabled() ? file_->stats() : AuditStats(); }
+  AuditStats stats() const;
 
   // Returns nullopt if the call is not to be recorded. `error` is the text of its error reply, or
   // empty. `args` may have any length. A call of ONCE is described as its inner call.
@@ -81,7 +92,8 @@ class AuditLog {
 
   // The Add methods do nothing while the log is off.
   void AddCall(const AuditClient& client, const AuditCall& call);
-  // `client.user` is the user that was asked for. Leave out an unknown name, which may be a password.
+  // `client.user` is the user that was asked for. Leave out an unknown name, which may be a
+  // password.
   void AddLogin(const AuditClient& client, bool accepted,
                 LoginMethod method = LoginMethod::kPassword);
   // Records the users that ACL LOAD has added, changed or deleted. Its arguments do not name them.

@@ -41,14 +41,14 @@ std::string ApplyLine(const std::vector<std::string_view>& words, const std::str
     return where + ": Unmatched parenthesis in selector definition.";
   }
   std::string errors;
-  bool told = false;
+  bool reported = false;
   for (const std::string& word : rules) {
     const std::string rule = Unquoted(Trimmed(word));
     const AclError error = ApplyAclRule(rule, context, user);
     if (error == AclError::kUnknownName) {
       errors += fmt::format("{}: Error in applying operation '{}': {}. ", where, rule,
                             AclErrorText(error));
-    } else if (error != AclError::kNone && !std::exchange(told, true)) {
+    } else if (error != AclError::kNone && !std::exchange(reported, true)) {
       errors += fmt::format("{}: {}. ", where, AclErrorText(error));
     }
   }

@@ -7,7 +7,6 @@
 #include <vector>
 
 #include "acl/users.h"
-#include "acl/writes.h"
 
 namespace kiwi::acl {
 

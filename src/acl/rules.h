@@ -88,8 +88,8 @@ AclUserRules NewUser(const AclRuleContext& context);
 // Applies one rule. An error may leave `user` partly changed, so apply rules to a copy.
 AclError ApplyAclRule(std::string_view rule, const AclRuleContext& context, AclUserRules* user);
 
-// Joins the words between "(" and ")" into one rule. Returns the word where an unclosed selector begins, or
-// null.
+// Joins the words between "(" and ")" into one rule. Returns the word where an unclosed selector
+// begins, or null.
 const std::string_view* JoinSelectors(const std::vector<std::string_view>& words,
                                       std::vector<std::string>* rules);
 

@@ -18,7 +18,7 @@
 #include "keyspace/write_checksum.h"
 #include "raft/core/confchange.h"
 #include "raft/core/storage.h"
-#include "request/apply/applier.h"
+#include "request/applier.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
 

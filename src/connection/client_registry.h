@@ -104,6 +104,17 @@ class ClientRecord {
     }
   }
   bool Has(Flag flag) const { return (flags.load(std::memory_order_relaxed) & flag) != 0; }
+  // Returns true if the connection is about to be closed, for example by CLIENT KILL.
+  bool killed() const { return Has(kCloseSoon); }
+  // Returns true if CLIENT UNBLOCK has ended the wait.
+  bool unblocked() const { return Has(kUnblocked); }
+  // Clears the flags that CLIENT UNBLOCK has set. Returns true if it asked for an error reply.
+  bool TakeUnblocked() {
+    const bool by_error = Has(kUnblockedByError);
+    SetFlag(kUnblocked, false);
+    SetFlag(kUnblockedByError, false);
+    return by_error;
+  }
   bool subscribed() const {
     return std::any_of(subscriptions.begin(), subscriptions.end(), [](const auto& count) {
       return count.load(std::memory_order_relaxed) != 0;

@@ -2,6 +2,7 @@
 
 #include <utility>
 
+#include "connection/client_registry.h"
 #include "connection/client_settings.h"
 
 namespace kiwi::connection {
@@ -10,7 +11,7 @@ namespace {
 constexpr size_t kOverhead = 64;  // Bytes per queued message, besides its text.
 
 // The queues whose loops this thread's next Wake must notify.
-thread_local std::vector<std::shared_ptr<PushQueue>> t_unaware;
+thread_local std::vector<std::shared_ptr<PushQueue>> t_pending;
 
 }  // namespace
 
@@ -25,19 +26,19 @@ void PushQueue::Add(const PushMessage& message) {
   } else {
     messages_.push_back(message);
   }
-  Tell();
+  Notify();
 }
 
 void PushQueue::End() {
   MutexLock lock(mu_);
   Drop();
-  Tell();
+  Notify();
 }
 
 void PushQueue::Alert() {
   MutexLock lock(mu_);
   alerted_ = true;
-  Tell();
+  Notify();
 }
 
 void PushQueue::ServeReplica() {
@@ -50,28 +51,28 @@ void PushQueue::Drop() {
   messages_ = {};
 }
 
-void PushQueue::Tell() {
-  if (!std::exchange(told_, true)) t_unaware.push_back(shared_from_this());
+void PushQueue::Notify() {
+  if (!std::exchange(notified_, true)) t_pending.push_back(shared_from_this());
 }
 
 void PushQueue::Wake() {
-  if (t_unaware.empty()) [[likely]]
+  if (t_pending.empty()) [[likely]]
     return;
-  for (const std::shared_ptr<PushQueue>& queue : t_unaware) {
+  for (const std::shared_ptr<PushQueue>& queue : t_pending) {
     MutexLock lock(queue->mu_);
     queue->Post();
   }
-  t_unaware.clear();
+  t_pending.clear();
 }
 
 // While the connection moves it has no loop, and SetLoop posts instead.
 void PushQueue::Post() {
-  told_ = false;
+  notified_ = false;
   if (loop_ == nullptr || closed_) return;
   self_ = shared_from_this();
   posted_to_ = loop_;
-  told_ = loop_->Post(this);
-  if (!told_) self_.reset();
+  notified_ = loop_->Post(this);
+  if (!notified_) self_.reset();
 }
 
 void PushQueue::SetLoop(net::Loop* loop) {
@@ -86,7 +87,7 @@ void PushQueue::Remind() {
 }
 
 void PushQueue::PostIfAny() {
-  if (!told_ && (overflow_ || alerted_ || !messages_.empty())) Post();
+  if (!notified_ && (overflow_ || alerted_ || !messages_.empty())) Post();
 }
 
 void PushQueue::Close() {
@@ -107,11 +108,23 @@ void PushQueue::RunOnLoop() {
   {
     MutexLock lock(mu_);
     self = std::move(self_);
-    told_ = false;
+    notified_ = false;
     if (closed_) return;
     if (loop_ != posted_to_) return Post();  // The connection has moved.
   }
   receiver_->OnPushes();
+}
+
+LazyPushQueue::~LazyPushQueue() {
+  if (queue_ != nullptr) queue_->Close();
+}
+
+const std::shared_ptr<PushQueue>& LazyPushQueue::Open() {
+  if (queue_ != nullptr) return queue_;
+  queue_ = std::make_shared<PushQueue>(receiver_, settings_);
+  queue_->SetLoop(&receiver_->loop());
+  record_->SetPushQueue(queue_);
+  return queue_;
 }
 
 }  // namespace kiwi::connection

@@ -18,6 +18,7 @@
 
 namespace kiwi::connection {
 
+class ClientRecord;
 class ClientSettings;
 
 // A message that is encoded once for all receivers, as a RESP2 array or a line. A leading '*'
@@ -59,7 +60,7 @@ class PushQueue final : public std::enable_shared_from_this<PushQueue>, private 
 
   // --- the client's loop ---
   void SetLoop(net::Loop* loop) KIWI_EXCLUDES(mu_);  // Null while the connection moves.
-  void Close() KIWI_EXCLUDES(mu_);                   // Drops all present and future messages.
+  void Close() KIWI_EXCLUDES(mu_);                   // Drops all queued and future messages.
 
   // --- the thread that runs the client's batch, or else its loop ---
   // Moves all messages to `messages`, which must be empty. Returns false if the queue has exceeded
@@ -70,7 +71,7 @@ class PushQueue final : public std::enable_shared_from_this<PushQueue>, private 
 
  private:
   void Drop() KIWI_REQUIRES(mu_);
-  void Tell() KIWI_REQUIRES(mu_);
+  void Notify() KIWI_REQUIRES(mu_);
   void Post() KIWI_REQUIRES(mu_);
   void PostIfAny() KIWI_REQUIRES(mu_);
   void RunOnLoop() override KIWI_EXCLUDES(mu_);
@@ -86,11 +87,33 @@ class PushQueue final : public std::enable_shared_from_this<PushQueue>, private 
   bool overflow_ KIWI_GUARDED_BY(mu_) = false;
   bool closed_ KIWI_GUARDED_BY(mu_) = false;
   bool replica_ KIWI_GUARDED_BY(mu_) = false;
-  bool told_ KIWI_GUARDED_BY(mu_) = false;  // Some thread will wake the client's loop.
+  bool notified_ KIWI_GUARDED_BY(mu_) = false;  // Some thread will wake the client's loop.
   net::Loop* loop_ KIWI_GUARDED_BY(mu_) = nullptr;
   net::Loop* posted_to_ KIWI_GUARDED_BY(mu_) = nullptr;
   // Keeps the queue alive while it is posted.
   std::shared_ptr<PushQueue> self_ KIWI_GUARDED_BY(mu_);
+};
+
+// A connection's push queue. Most connections never need one, so it is created on first use. The
+// object belongs to the thread that runs the client's batch, or else to the client's loop.
+class LazyPushQueue {
+ public:
+  // The arguments must outlive this object.
+  LazyPushQueue(PushQueue::Receiver* receiver, const ClientSettings* settings, ClientRecord* record)
+      : receiver_(receiver), settings_(settings), record_(record) {}
+  ~LazyPushQueue();  // Closes the queue.
+  LazyPushQueue(const LazyPushQueue&) = delete;
+  LazyPushQueue& operator=(const LazyPushQueue&) = delete;
+
+  // Returns the queue. The first call creates it, and publishes it in the client's record.
+  const std::shared_ptr<PushQueue>& Open();
+  PushQueue* get() const { return queue_.get(); }  // Returns null before the first Open.
+
+ private:
+  PushQueue::Receiver* const receiver_;
+  const ClientSettings* const settings_;
+  ClientRecord* const record_;
+  std::shared_ptr<PushQueue> queue_;
 };
 
 }  // namespace kiwi::connection

@@ -4,9 +4,9 @@
 #include "base/clock.h"
 #include "base/status.h"
 #include "membership/cluster.h"
-#include "request/admission/client_gate.h"
-#include "request/admission/dispatcher.h"
-#include "request/apply/engine.h"
+#include "request/admission.h"
+#include "request/dispatcher.h"
+#include "request/engine.h"
 
 namespace kiwi::membership {
 

@@ -19,7 +19,9 @@
 #include "base/hash.h"
 #include "base/mutex.h"
 #include "commands/views/pubsub_view.h"
+#include "connection/client_registry.h"
 #include "connection/push_queue.h"
+#include "pubsub/monitors.h"
 
 namespace kiwi::keyspace {
 class SlotStates;
@@ -117,6 +119,54 @@ class Channels {
   mutable SharedMutex mu_;
   std::array<Table, commands::kSubscriptionKinds> tables_ KIWI_GUARDED_BY(mu_);
   std::array<Names, commands::kSubscriptionKinds> changes_ KIWI_GUARDED_BY(mu_);
+};
+
+// --- one client ---
+
+// The channels, patterns and shard channels of one client, and its MONITOR flag. The object belongs
+// to the thread that runs the client's batch, or else to the client's loop.
+class Subscriptions final : public commands::SubscriptionsView {
+ public:
+  // The arguments must outlive this object. `record` receives the counts for CLIENT LIST.
+  Subscriptions(Channels* channels, Monitors* monitors, connection::LazyPushQueue* pushes,
+                connection::ClientRecord* record)
+      : channels_(channels), monitors_(monitors), pushes_(pushes), record_(record) {}
+  ~Subscriptions() override { Clear(); }
+
+  bool any() const { return subscribed() || monitors(); }
+  bool subscribed() const { return names_ != nullptr && total() != 0; }
+  bool monitors() const { return is_monitor_; }
+  size_t bytes() const { return bytes_; }
+  // Ends all subscriptions and MONITOR. Messages that have arrived stay in the queue.
+  void Clear();
+  // Ends the subscriptions that Channels has revoked. Writes the messages that have arrived, and
+  // then `sunsubscribe` for each of them.
+  void EndRevoked(protocol::ReplyWriter& reply);
+
+  // --- commands::SubscriptionsView ---
+  void Subscribe(SubscriptionKind kind, std::string_view name) override;
+  void Unsubscribe(SubscriptionKind kind, std::string_view name) override;
+  std::vector<std::string> Names(SubscriptionKind kind) const override;
+  size_t Count(SubscriptionKind kind) const override {
+    return names_ == nullptr ? 0 : (*names_)[static_cast<size_t>(kind)].size();
+  }
+  void WriteArrived(protocol::ReplyWriter& reply) override;
+  bool Monitor() override;
+
+ private:
+  // The keys point into Channels.
+  using ByName = std::unordered_map<std::string_view, std::unique_ptr<Subscription>, StringHash>;
+  using ByKind = std::array<ByName, commands::kSubscriptionKinds>;
+
+  void UpdateRecord();
+
+  Channels* const channels_;
+  Monitors* const monitors_;
+  connection::LazyPushQueue* const pushes_;
+  connection::ClientRecord* const record_;
+  std::unique_ptr<ByKind> names_;  // Null until the first subscription.
+  size_t bytes_ = 0;
+  bool is_monitor_ = false;
 };
 
 }  // namespace kiwi::pubsub

@@ -9,6 +9,92 @@
 #include "base/random.h"
 
 namespace kiwi::pubsub {
+
+// --- the order of messages ---
+
+namespace {
+
+// Returns true if `barrier` is still in transit. Each process numbers its barriers from a random
+// start, like TCP sequence numbers. So a barrier shortly ahead of a peer's last one comes from that
+// peer.
+bool IsInTransit(uint64_t barrier, uint64_t last_barrier) {
+  constexpr uint64_t kWindow = uint64_t{1} << 32;
+  return barrier != 0 && barrier - last_barrier - 1 < kWindow;
+}
+
+}  // namespace
+
+void HoldbackQueue::PushDirect(const Message& message, raft::LogIndex after) {
+  Push(message, {.index = after, .direct = true}, /*barrier=*/0);
+}
+
+void HoldbackQueue::PushLogged(const Message& message, raft::LogIndex index, uint64_t barrier) {
+  // All earlier entries are applied, even those of a snapshot, for which Advance was not called.
+  if (index > 0) RaiseApplied(index - 1);
+  Push(message, {.index = index, .direct = false}, barrier);
+}
+
+void HoldbackQueue::Push(const Message& message, Position position, uint64_t barrier) {
+  MutexLock lock(mu_);
+  if (held_.empty() && !MustWait(position, barrier)) return deliver_(message);
+  Held held{.kind = message.kind,
+            .channel = std::string(message.channel),
+            .text = std::string(message.text),
+            .barrier = barrier,
+            .deadline_ns = clock_->MonotonicNs() + kWaitNsMax};
+  bytes_ += held.bytes();
+  held_.emplace(position, std::move(held));
+  DeliverReady();
+}
+
+void HoldbackQueue::Advance(raft::LogIndex index) {
+  RaiseApplied(index);
+  if (empty()) return;
+  MutexLock lock(mu_);
+  DeliverReady();
+}
+
+void HoldbackQueue::OnBarrier(raft::NodeId peer, uint64_t barrier) {
+  MutexLock lock(mu_);
+  last_barriers_[peer] = barrier;
+  DeliverReady();
+}
+
+void HoldbackQueue::ForgetBarriers(raft::NodeId peer) {
+  MutexLock lock(mu_);
+  last_barriers_.erase(peer);
+  DeliverReady();
+}
+
+void HoldbackQueue::RaiseApplied(raft::LogIndex index) {
+  raft::LogIndex applied = applied_.load();
+  while (applied < index && !applied_.compare_exchange_weak(applied, index)) {
+  }
+}
+
+bool HoldbackQueue::MustWait(Position position, uint64_t barrier) const {
+  if (position.direct) return position.index > applied_.load();
+  return std::ranges::any_of(last_barriers_,
+                             [&](const auto& peer) { return IsInTransit(barrier, peer.second); });
+}
+
+void HoldbackQueue::DeliverReady() {
+  for (; !held_.empty(); held_.erase(held_.begin())) {
+    const Position position = held_.begin()->first;
+    const Held& first = held_.begin()->second;
+    if (MustWait(position, first.barrier)) {
+      if (bytes_.load() <= kBytesMax && clock_->MonotonicNs() < first.deadline_ns) return;
+      // A peer whose barriers do not arrive must not delay every later message as well.
+      std::erase_if(last_barriers_,
+                    [&](const auto& peer) { return IsInTransit(first.barrier, peer.second); });
+    }
+    deliver_({first.kind, first.channel, first.text});
+    bytes_ -= first.bytes();
+  }
+}
+
+// --- publishing ---
+
 namespace {
 
 // Messages are dropped for a peer with more unsent bytes than this, because they share a link with
@@ -16,7 +102,7 @@ namespace {
 constexpr size_t kUnsentMax = size_t{16} << 20;
 constexpr size_t kCountsBytes = 256 << 10;  // The approximate size of one message of counts.
 
-enum CountsFlag : uint8_t { kForgetOthers = 1 };  // Replaces all earlier counts of the sender.
+enum CountsFlag : uint8_t { kReplaceAll = 1 };  // Replaces all earlier counts of the sender.
 
 void WarnMalformed(raft::NodeId from) {
   static LogLimiter limiter(10'000);
@@ -174,7 +260,7 @@ void Pubsub::OnPeerUp(raft::NodeId peer) {
     MutexLock lock(barrier_mu_);
     SendBarrier(peer);
   }
-  any_behind_ = true;
+  any_uninformed_ = true;
   Maintain();
 }
 
@@ -184,7 +270,7 @@ void Pubsub::OnPeerDown(raft::NodeId peer) {
     std::erase(up_, peer);
     any_peer_ = !up_.empty();
   }
-  MutexLock lock(telling_mu_);
+  MutexLock lock(sending_mu_);
   informed_.erase(peer);
 }
 
@@ -193,19 +279,19 @@ std::vector<raft::NodeId> Pubsub::PeersUp() const {
   return up_;
 }
 
-void Pubsub::TellPeers() {
+void Pubsub::SendChangedCounts() {
   while (channels_.changed()) {
-    if (!telling_mu_.TryLock()) return;  // The holder checks again.
+    if (!sending_mu_.TryLock()) return;  // The holder checks again.
     const std::vector<SubscriberCount> changes = channels_.TakeChanges();
     for (auto peer = informed_.begin(); peer != informed_.end();) {
       if (SendCounts(*peer, changes, /*all=*/false)) {
         ++peer;
       } else {
         peer = informed_.erase(peer);
-        any_behind_ = true;
+        any_uninformed_ = true;
       }
     }
-    telling_mu_.Unlock();
+    sending_mu_.Unlock();
   }
 }
 
@@ -213,8 +299,8 @@ void Pubsub::Maintain() {
   holdback_.Advance(applied_index_());
   connection::PushQueue::Wake();
   TellChanges();
-  if (!any_behind_.load(std::memory_order_relaxed) || !telling_mu_.TryLock()) return;
-  any_behind_ = false;
+  if (!any_uninformed_.load(std::memory_order_relaxed) || !sending_mu_.TryLock()) return;
+  any_uninformed_ = false;
   std::vector<SubscriberCount> counts;
   for (const raft::NodeId peer : PeersUp()) {
     if (informed_.count(peer) != 0) continue;
@@ -227,15 +313,15 @@ void Pubsub::Maintain() {
     if (SendCounts(peer, counts, /*all=*/true)) {
       informed_.insert(peer);
     } else {
-      any_behind_ = true;
+      any_uninformed_ = true;
     }
   }
-  telling_mu_.Unlock();
+  sending_mu_.Unlock();
   TellChanges();  // For callers that found the lock held.
 }
 
 bool Pubsub::SendCounts(raft::NodeId to, const std::vector<SubscriberCount>& counts, bool all) {
-  std::string payload(1, static_cast<char>(all ? kForgetOthers : 0));
+  std::string payload(1, static_cast<char>(all ? kReplaceAll : 0));
   for (const SubscriberCount& channel : counts) {
     Put(&payload, channel);
     if (payload.size() < kCountsBytes) continue;
@@ -283,7 +369,7 @@ void Pubsub::OnCounts(raft::NodeId from, std::string_view payload) {
   if (!GetFixed(&payload, &flags)) return WarnMalformed(from);
   WriterLock lock(counts_mu_);
   Counts& counts = counts_[from];
-  if ((flags & kForgetOthers) != 0) counts = {};
+  if ((flags & kReplaceAll) != 0) counts = {};
   while (!payload.empty()) {
     SubscriberCount channel;
     if (!Get(&payload, &channel)) return WarnMalformed(from);

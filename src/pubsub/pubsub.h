@@ -7,6 +7,7 @@
 
 #include <array>
 #include <atomic>
+#include <compare>
 #include <cstddef>
 #include <cstdint>
 #include <functional>
@@ -18,15 +19,101 @@
 #include <utility>
 #include <vector>
 
+#include "base/clock.h"
 #include "base/hash.h"
 #include "base/mutex.h"
 #include "commands/views/pubsub_view.h"
 #include "pubsub/channels.h"
-#include "pubsub/holdback_queue.h"
+#include "raft/core/types.h"
 #include "raft/snapshot/transfer.h"
 #include "replication/feed.h"
 
 namespace kiwi::pubsub {
+
+// --- the order of messages ---
+//
+// Merges logged and direct messages, so that the messages of one connection keep their order on
+// every node.
+//
+// The messages of scripts travel in the log. All others go directly from node to node, and either
+// route may be faster. So each kind waits for the other:
+// - A direct message names the last entry that published anything on its node. The receiver holds
+//   it until that entry is applied.
+// - A logged message names a barrier, which its node has sent after its direct messages. The
+//   receiver holds it until that barrier arrives.
+
+// The class is thread-safe.
+class HoldbackQueue {
+ public:
+  // The queue copies the texts if the message has to wait.
+  struct Message {
+    commands::SubscriptionKind kind = commands::SubscriptionKind::kChannel;
+    std::string_view channel;
+    std::string_view text;
+  };
+
+  // Beyond these limits a message is delivered early, so that a lagging node still serves its
+  // subscribers.
+  static constexpr size_t kBytesMax = size_t{16} << 20;
+  static constexpr int64_t kWaitNsMax = 5'000'000'000;
+
+  // The clock must outlive the queue. `deliver` is called under the queue's lock.
+  HoldbackQueue(Clock* clock, std::function<void(const Message&)> deliver)
+      : clock_(clock), deliver_(std::move(deliver)) {}
+
+  // Delivers a direct message after the messages of the entry at `after`.
+  void PushDirect(const Message& message, raft::LogIndex after) KIWI_EXCLUDES(mu_);
+  // Delivers a message of the entry at `index`, which is being applied, after the direct messages
+  // that precede `barrier`.
+  void PushLogged(const Message& message, raft::LogIndex index, uint64_t barrier)
+      KIWI_EXCLUDES(mu_);
+  // Notes that the log is applied up to `index`, and delivers the messages that are ready.
+  void Advance(raft::LogIndex index) KIWI_EXCLUDES(mu_);
+  // Notes that all direct messages that `peer` sent before `barrier` have been pushed.
+  void OnBarrier(raft::NodeId peer, uint64_t barrier) KIWI_EXCLUDES(mu_);
+  // Stops waiting for the barriers of `peer`, until the next one arrives.
+  void ForgetBarriers(raft::NodeId peer) KIWI_EXCLUDES(mu_);
+
+  // Returns true if every message that was pushed has been delivered.
+  bool empty() const { return bytes_.load() == 0; }
+
+ private:
+  // The messages of an entry come before the direct messages that name it.
+  struct Position {
+    raft::LogIndex index = 0;
+    bool direct = false;
+
+    auto operator<=>(const Position&) const = default;
+  };
+  struct Held {
+    commands::SubscriptionKind kind = commands::SubscriptionKind::kChannel;
+    std::string channel;
+    std::string text;
+    uint64_t barrier = 0;
+    int64_t deadline_ns = 0;
+
+    size_t bytes() const { return sizeof(Held) + channel.size() + text.size(); }
+  };
+
+  void Push(const Message& message, Position position, uint64_t barrier) KIWI_EXCLUDES(mu_);
+  void RaiseApplied(raft::LogIndex index);
+  bool MustWait(Position position, uint64_t barrier) const KIWI_REQUIRES(mu_);
+  void DeliverReady() KIWI_REQUIRES(mu_);
+
+  Clock* const clock_;
+  const std::function<void(const Message&)> deliver_;
+  // Push and Advance each write one of these fields and then read the other, so at least one of
+  // them sees both writes.
+  std::atomic<raft::LogIndex> applied_{0};
+  std::atomic<size_t> bytes_{0};
+
+  Mutex mu_;
+  // Messages with the same position stay in the order of their arrival.
+  std::multimap<Position, Held> held_ KIWI_GUARDED_BY(mu_);
+  std::map<raft::NodeId, uint64_t> last_barriers_ KIWI_GUARDED_BY(mu_);
+};
+
+// --- publishing ---
 
 // Requests on the service streams between nodes (docs/formats.md).
 inline constexpr raft::ServiceKind kPublishKind = 9;
@@ -36,8 +123,8 @@ inline constexpr raft::ServiceKind kBarrierKind = 12;
 // The class is thread-safe.
 class Pubsub final : public commands::PubsubView {
  public:
-  // `counts_all_nodes` is false with cluster-enabled, as in a Redis Cluster. The clock must outlive the
-  // object. `applied_index` returns this node's applied index, on any thread.
+  // `counts_all_nodes` is false with cluster-enabled, as in a Redis Cluster. The clock must outlive
+  // the object. `applied_index` returns this node's applied index, on any thread.
   Pubsub(bool counts_all_nodes, Clock* clock, std::function<raft::LogIndex()> applied_index);
 
   Channels& channels() { return channels_; }
@@ -84,8 +171,8 @@ class Pubsub final : public commands::PubsubView {
   // --- peers; these methods never block ---
   // Sets the transport. Call this before the first peer connects. `wire` must outlive all peers.
   void SetWire(raft::SnapshotWire* wire) { wire_ = wire; }
-  void OnPeerUp(raft::NodeId peer) KIWI_EXCLUDES(telling_mu_);     // The link to `peer` is up.
-  void OnPeerDown(raft::NodeId peer) KIWI_EXCLUDES(telling_mu_);   // The link to `peer` is down.
+  void OnPeerUp(raft::NodeId peer) KIWI_EXCLUDES(sending_mu_);     // The link to `peer` is up.
+  void OnPeerDown(raft::NodeId peer) KIWI_EXCLUDES(sending_mu_);   // The link to `peer` is down.
   void OnPeerSilent(raft::NodeId peer) KIWI_EXCLUDES(counts_mu_);  // The link from `peer` is down.
   void OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string_view payload);
   // Sends the changed subscriber counts to the peers. Call this at the end of each loop iteration,
@@ -93,11 +180,11 @@ class Pubsub final : public commands::PubsubView {
   // other nodes.
   void TellChanges() {
     if (channels_.changed()) [[unlikely]]
-      TellPeers();
+      SendChangedCounts();
   }
   // Resends counts that could not be sent, and delivers messages that have waited too long. Call
   // this a few times a second.
-  void Maintain() KIWI_EXCLUDES(telling_mu_);
+  void Maintain() KIWI_EXCLUDES(sending_mu_);
 
  private:
   using Counts = std::array<std::unordered_map<std::string, uint64_t, StringHash, std::equal_to<>>,
@@ -109,9 +196,9 @@ class Pubsub final : public commands::PubsubView {
   void SendToPeers(SubscriptionKind kind, std::string_view channel, std::string_view message)
       KIWI_EXCLUDES(peers_mu_);
   void SendBarrier(raft::NodeId to) KIWI_REQUIRES(barrier_mu_);
-  void TellPeers() KIWI_EXCLUDES(telling_mu_);
+  void SendChangedCounts() KIWI_EXCLUDES(sending_mu_);
   bool SendCounts(raft::NodeId to, const std::vector<SubscriberCount>& counts, bool all)
-      KIWI_REQUIRES(telling_mu_);
+      KIWI_REQUIRES(sending_mu_);
   uint64_t ReceiversElsewhere(SubscriptionKind kind, std::string_view channel) const
       KIWI_EXCLUDES(counts_mu_);
   void OnPublished(raft::NodeId from, std::string_view payload);
@@ -130,8 +217,8 @@ class Pubsub final : public commands::PubsubView {
   std::atomic<uint64_t> dropped_{0};
   // The last entry that published a message or changed a user.
   std::atomic<raft::LogIndex> last_logged_{0};
-  std::atomic<bool> any_peer_{false};    // up_ is not empty.
-  std::atomic<bool> any_behind_{false};  // A peer may be missing from informed_.
+  std::atomic<bool> any_peer_{false};        // up_ is not empty.
+  std::atomic<bool> any_uninformed_{false};  // A peer may be missing from informed_.
 
   // Held while a barrier is sent, so that no entry names a barrier that has not been sent.
   Mutex barrier_mu_;
@@ -145,9 +232,9 @@ class Pubsub final : public commands::PubsubView {
   std::vector<raft::NodeId> up_ KIWI_GUARDED_BY(peers_mu_);
 
   // Held while counts are read and sent, so that they arrive in order.
-  Mutex telling_mu_;
+  Mutex sending_mu_;
   // Peers that have been sent all counts and every change since.
-  std::set<raft::NodeId> informed_ KIWI_GUARDED_BY(telling_mu_);
+  std::set<raft::NodeId> informed_ KIWI_GUARDED_BY(sending_mu_);
 };
 
 }  // namespace kiwi::pubsub

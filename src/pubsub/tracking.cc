@@ -2,14 +2,16 @@
 
 #include <algorithm>
 #include <utility>
+#include <vector>
 
 #include "connection/push_queue.h"
 #include "protocol/reply_writer.h"
 
 namespace kiwi::pubsub {
-namespace {
 
 using protocol::ReplyWriter;
+
+namespace {
 
 constexpr std::string_view kChannel = "__redis__:invalidate";
 
@@ -96,10 +98,10 @@ void Tracking::NoteRead(uint64_t client_id, std::string_view key) {
     ++item_count_;
   }
   const size_t limit = max_keys_.load(std::memory_order_relaxed);
-  if (limit != 0 && key_count_.load(std::memory_order_relaxed) > limit) ForgetOne(part, key);
+  if (limit != 0 && key_count_.load(std::memory_order_relaxed) > limit) EvictOne(part, key);
 }
 
-bool Tracking::ForgetOne(Part& part, std::string_view except) {
+bool Tracking::EvictOne(Part& part, std::string_view except) {
   std::string key;
   Readers readers;
   {
@@ -113,14 +115,14 @@ bool Tracking::ForgetOne(Part& part, std::string_view except) {
   }
   --key_count_;
   item_count_ -= readers.size();
-  TellReaders(readers, key, 0);
+  NotifyReaders(readers, key, 0);
   return true;
 }
 
 void Tracking::Maintain() {
   const size_t limit = max_keys_;
   for (size_t i = 0, empty = 0; limit != 0 && key_count_ > limit && empty < kParts; ++i) {
-    empty = ForgetOne(parts_[i % kParts], {}) ? 0 : empty + 1;
+    empty = EvictOne(parts_[i % kParts], {}) ? 0 : empty + 1;
   }
 }
 
@@ -158,7 +160,7 @@ void Tracking::Invalidate(std::string_view key, uint64_t cause_id) {
       item_count_ -= readers.size();
     }
   }
-  if (!readers.empty()) TellReaders(readers, key, cause_id);
+  if (!readers.empty()) NotifyReaders(readers, key, cause_id);
   if (prefix_count_.load(std::memory_order_relaxed) == 0) return;
   WriterLock lock(mu_);
   for (const auto& [length, count] : prefix_lengths_) {
@@ -170,7 +172,7 @@ void Tracking::Invalidate(std::string_view key, uint64_t cause_id) {
   }
 }
 
-void Tracking::TellReaders(const Readers& readers, std::string_view key, uint64_t cause_id) {
+void Tracking::NotifyReaders(const Readers& readers, std::string_view key, uint64_t cause_id) {
   ReaderLock lock(mu_);
   for (const uint64_t id : readers) {
     const auto found = clients_.find(id);
@@ -228,6 +230,57 @@ void Tracking::Send(const TrackedClient& client, std::span<const std::string_vie
   if (!resp3 && (redirect == 0 || !target->subscribed())) return;
   const std::shared_ptr<connection::PushQueue> queue = target->push_queue();
   if (queue != nullptr) queue->Add(EncodeInvalidation(resp3, keys, all));
+}
+
+// --- one client ---
+
+bool ClientTracking::Decide(const commands::Command& command) {
+  const commands::TrackingOptions& options = client_->options;
+  const bool given = caching_given_;
+  const bool is_client = command.parent != nullptr && command.parent->spec->name == "client";
+  if (!is_client) caching_given_ = false;
+  if (options.broadcast) return false;
+  return options.opt_in ? given : !(options.opt_out && given);
+}
+
+void ClientTracking::NoteRead(const commands::Command& command, commands::Args args) {
+  std::vector<int> positions;
+  if (!commands::CommandTable::KeyPositions(command, args, &positions)) return;
+  for (const int position : positions) {
+    if (position == commands::kUnnamedKeys) continue;
+    tracking_->NoteRead(record_->id, args[static_cast<size_t>(position)]);
+  }
+}
+
+void ClientTracking::Enable(commands::TrackingOptions options) {
+  pushes_->Open();
+  if (options.broadcast && options.prefixes.empty() && !on()) options.prefixes.emplace_back();
+  const std::vector<std::string> added = options.prefixes;
+  if (on()) {
+    const std::vector<std::string>& before = client_->options.prefixes;
+    options.prefixes.insert(options.prefixes.begin(), before.begin(), before.end());
+  }
+  auto client = std::make_shared<TrackedClient>();
+  client->record = record_;
+  client->options = std::move(options);
+  tracking_->Add(client, added);
+  client_ = std::move(client);
+  UpdateRecord();
+}
+
+void ClientTracking::Disable() {
+  if (!on()) return;
+  tracking_->Remove(*client_);
+  client_.reset();
+  caching_given_ = false;
+  UpdateRecord();
+}
+
+void ClientTracking::UpdateRecord() {
+  record_->SetFlag(connection::ClientRecord::kTracking, on());
+  record_->SetFlag(connection::ClientRecord::kTracksPrefixes, on() && client_->options.broadcast);
+  record_->SetFlag(connection::ClientRecord::kRedirectBroken, false);
+  record_->tracking_redirect = on() ? static_cast<int64_t>(client_->options.redirect) : -1;
 }
 
 }  // namespace kiwi::pubsub

@@ -22,8 +22,10 @@
 
 #include "base/hash.h"
 #include "base/mutex.h"
+#include "commands/core/command.h"
 #include "commands/views/tracking_view.h"
 #include "connection/client_registry.h"
+#include "connection/push_queue.h"
 #include "keyspace/change.h"
 
 namespace kiwi::pubsub {
@@ -87,9 +89,9 @@ class Tracking final : public keyspace::ChangeListener {
 
   Part& PartOf(std::string_view key) { return parts_[StringHash()(key) % kParts]; }
   void Invalidate(std::string_view key, uint64_t cause_id) KIWI_EXCLUDES(mu_);
-  void TellReaders(const Readers& readers, std::string_view key, uint64_t cause_id)
+  void NotifyReaders(const Readers& readers, std::string_view key, uint64_t cause_id)
       KIWI_EXCLUDES(mu_);
-  bool ForgetOne(Part& part, std::string_view except) KIWI_EXCLUDES(mu_);
+  bool EvictOne(Part& part, std::string_view except) KIWI_EXCLUDES(mu_);
   void Send(const TrackedClient& client, std::span<const std::string_view> keys, bool all) const;
 
   const connection::ClientRegistry& registry_;
@@ -108,6 +110,47 @@ class Tracking final : public keyspace::ChangeListener {
   std::unordered_map<std::string, Prefix, StringHash, std::equal_to<>> prefixes_
       KIWI_GUARDED_BY(mu_);
   std::map<size_t, size_t> prefix_lengths_ KIWI_GUARDED_BY(mu_);  // Prefix counts by length.
+};
+
+// --- one client ---
+
+// The CLIENT TRACKING state of one connection. It belongs to the thread that runs the client's
+// batch, or else to the client's loop.
+class ClientTracking final : public commands::TrackingView {
+ public:
+  // The arguments must outlive this object.
+  ClientTracking(Tracking* tracking, connection::LazyPushQueue* pushes,
+                 const std::shared_ptr<connection::ClientRecord>* record)
+      : tracking_(tracking), pushes_(pushes), record_(*record) {}
+  ~ClientTracking() override { Disable(); }
+
+  bool on() const { return client_ != nullptr; }
+  // Returns true if the keys that the command or its transaction reads are tracked. Call this once
+  // per command, because it consumes a preceding CLIENT CACHING.
+  bool Decide(const commands::Command& command);
+  // Tracks the keys that the command has read. The caller holds their stripes.
+  void NoteRead(const commands::Command& command, commands::Args args);
+
+  // --- commands::TrackingView ---
+  const commands::TrackingOptions* options() const override {
+    return client_ == nullptr ? nullptr : &client_->options;
+  }
+  bool caching_given() const override { return caching_given_; }
+  bool redirect_broken() const override {
+    return record_->Has(connection::ClientRecord::kRedirectBroken);
+  }
+  void Enable(commands::TrackingOptions options) override;
+  void Disable() override;
+  void GiveCaching() override { caching_given_ = true; }
+
+ private:
+  void UpdateRecord();
+
+  Tracking* const tracking_;
+  connection::LazyPushQueue* const pushes_;
+  const std::shared_ptr<connection::ClientRecord>& record_;
+  std::shared_ptr<const TrackedClient> client_;  // Null while tracking is off.
+  bool caching_given_ = false;
 };
 
 }  // namespace kiwi::pubsub

@@ -10,6 +10,7 @@
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
+#include <deque>
 #include <memory>
 #include <optional>
 #include <span>
@@ -22,12 +23,70 @@
 #include "commands/types/effects.h"
 #include "commands/views/info_stats.h"
 #include "commands/views/replica_view.h"
+#include "connection/client_registry.h"
 #include "connection/client_settings.h"
 #include "connection/push_queue.h"
 #include "keyspace/keyspace.h"
-#include "replication/stream.h"
 
 namespace kiwi::replication {
+
+// --- the stream ---
+//
+// The byte stream that all replicas of this node receive. Its tail is kept as a backlog, so that a
+// replica can resume after its connection broke.
+//
+// Offsets count the bytes of the stream, and are valid only together with the stream's id. Each
+// node has its own stream. It starts a new one after a restart, after a snapshot, and after a time
+// without replicas.
+
+// Commands that are sent together.
+struct ReplicatedUnit {
+  static constexpr int kAnyDb = -1;
+  static constexpr uint64_t kNoIndex = UINT64_MAX;
+
+  uint64_t index = kNoIndex;  // Their log entry, or kNoIndex for a message or a ping.
+  int first_db = kAnyDb;      // The database that the first command needs.
+  int last_db = kAnyDb;       // The database that is selected after the last command.
+  std::string commands;
+  bool has_field_expiry = false;  // The commands leave a hash with a field that expires.
+};
+
+class ReplicationStream {
+ public:
+  static constexpr size_t kBacklogBytesMin = 16 << 10;
+
+  // Starts a stream with a new random id.
+  explicit ReplicationStream(size_t backlog_bytes);
+
+  const std::string& id() const { return id_; }  // 40 hexadecimal digits.
+  uint64_t end() const { return end_; }
+  uint64_t backlog_begin() const { return begin_; }
+  size_t backlog_bytes() const { return backlog_bytes_; }
+  // Returns the offset after the last unit with has_field_expiry, or 0.
+  uint64_t field_expiry_end() const { return field_expiry_end_; }
+  // Takes effect with the next unit.
+  void SetBacklogBytes(size_t bytes);
+
+  // Appends a unit, preceded by a SELECT if needed, and returns the appended bytes.
+  connection::PushMessage Add(const ReplicatedUnit& unit);
+  // Makes the next unit begin with a SELECT, so that a replica can start there.
+  void SelectAnew() { selected_ = ReplicatedUnit::kAnyDb; }
+  // Returns the bytes from `offset` to the end, or nullopt if `offset` is outside the backlog.
+  std::optional<std::string> ReadFrom(uint64_t offset) const;
+
+ private:
+  void Keep(std::string_view bytes);
+
+  const std::string id_;
+  size_t backlog_bytes_;
+  int selected_ = ReplicatedUnit::kAnyDb;
+  uint64_t end_ = 0;
+  uint64_t field_expiry_end_ = 0;
+  uint64_t begin_ = 0;              // The offset of the first block.
+  std::deque<std::string> blocks_;  // The backlog. All blocks but the last hold kBlockBytes.
+};
+
+// --- the feed ---
 
 class ReplicationFeed {
  public:
@@ -124,6 +183,63 @@ class ReplicationFeed {
   int64_t sent_ms_ KIWI_GUARDED_BY(mu_) = 0;
   bool sent_ KIWI_GUARDED_BY(mu_) = false;                  // Since the last Maintain.
   commands::ReplicationStats counts_ KIWI_GUARDED_BY(mu_);  // Only the sync counters are used.
+};
+
+// --- one client ---
+
+// The state of a client that replicates with SYNC or PSYNC. The object belongs to the thread that
+// runs the client's batch, or else to the client's loop.
+class ReplicaClient final : public commands::ReplicaView {
+ public:
+  // The arguments must outlive this object.
+  ReplicaClient(ReplicationFeed* feed, connection::LazyPushQueue* pushes,
+                connection::ClientRecord* record)
+      : feed_(*feed), pushes_(*pushes), record_(*record) {}
+  ~ReplicaClient() override { End(); }
+
+  void End() {
+    if (!follows_) return;
+    follows_ = false;
+    feed_.Remove(*pushes_.get());
+    record_.SetFlag(connection::ClientRecord::kReplica, false);
+  }
+
+  // --- commands::ReplicaView ---
+  commands::ReplicaOptions& options() override { return options_; }
+  bool follows() const override { return follows_; }
+  void Follow() override {
+    if (follows_) return;
+    Begin();
+    feed_.Add(pushes_.Open(), options_);
+  }
+  std::optional<commands::StreamPosition> Start(uint64_t index) override {
+    auto position = feed_.Start(*pushes_.get(), index);
+    record_.SetFlag(connection::ClientRecord::kSynchronized, position.has_value());
+    return position;
+  }
+  bool Resume(const commands::StreamPosition& position) override {
+    Begin();
+    const bool resumed = feed_.Resume(pushes_.Open(), position, options_);
+    record_.SetFlag(connection::ClientRecord::kSynchronized, resumed);
+    if (!resumed) End();
+    return resumed;
+  }
+  void Acknowledge(uint64_t offset) override {
+    record_.acknowledged.store(offset, std::memory_order_relaxed);
+  }
+
+ private:
+  void Begin() {
+    follows_ = true;
+    pushes_.Open()->ServeReplica();
+    record_.SetFlag(connection::ClientRecord::kReplica, true);
+  }
+
+  ReplicationFeed& feed_;
+  connection::LazyPushQueue& pushes_;
+  connection::ClientRecord& record_;
+  commands::ReplicaOptions options_;
+  bool follows_ = false;
 };
 
 }  // namespace kiwi::replication

@@ -1,12 +1,57 @@
 #include "request/batch.h"
 
+#include <algorithm>
 #include <array>
 #include <utility>
 
 #include "base/thresholds.h"
 #include "raft/node/entry_codec.h"
+#include "request/command_kind.h"
 
 namespace kiwi::request {
+
+// --- requests ---
+
+void Requests::Clear() {
+  ClearBounded(&args_);
+  ClearBounded(&items_);
+  kept_.clear();
+  block_.Reset();
+  input_bytes_ = 0;
+  slow_ = on_keyspace_ = own_pace_ = false;
+}
+
+void Requests::Add(const commands::Command* command, size_t first_arg, runtime::Priority priority) {
+  const size_t count = args_.size() - first_arg;
+  priority_ = priority;
+  if (command != nullptr) {
+    // EXEC counts as fast here, because the batch runner checks the queued commands.
+    const commands::Args args(args_.data() + first_arg, count);
+    const bool fast = IsFast(*command, args) || command->Is(commands::Special::kExec);
+    const bool on_keyspace = IsOnKeyspace(*command);
+    slow_ = slow_ || !(fast || IsBegunByLoop(*command, args));
+    on_keyspace_ = on_keyspace_ || on_keyspace;
+    own_pace_ = own_pace_ || (!fast && !on_keyspace) || command->Is(commands::kBlocking);
+  }
+  items_.push_back({.command = command,
+                    .first_arg = static_cast<uint32_t>(first_arg),
+                    .arg_count = static_cast<uint32_t>(count)});
+}
+
+void Requests::AddProtocolError(std::string_view text) {
+  items_.push_back({.command = nullptr,
+                    .first_arg = static_cast<uint32_t>(args_.size()),
+                    .arg_count = 1,
+                    .protocol_error = true});
+  args_.push_back(text);
+}
+
+void Requests::TakeInput(net::Connection& connection, size_t size) {
+  block_ = connection.input().Take();
+  connection.input().Consume(size);
+  input_bytes_ = size;
+  slow_ = slow_ || size > kFastBytes;
+}
 
 void Pass::Begin() {
   begin = applied = small_end = next;
@@ -41,10 +86,19 @@ void Batch::Reset() {
 
 uint64_t Batch::BeginPass(uint64_t slots_version) {
   pass.Begin();
-  // An uploaded request is not admitted again, so its guard must demand the states of its admission.
+  // An uploaded request is not admitted again, so its guard must demand the states of its
+  // admission.
   if (!IsUploaded(pass.next)) pass.slots_version = slots_version;
   outcome.deferred.copies_left() = kMaxBytesAtOnce;
   return pass.timer.Restart();
+}
+
+// The span keeps only the code of the first error, because the text may contain data.
+void Batch::NoteError(std::string_view error) const {
+  constexpr size_t kCodeBytesMax = 32;
+  if (span == nullptr || !span->error_type.empty()) return;
+  if (error.starts_with('-')) error.remove_prefix(1);
+  span->error_type = error.substr(0, std::min(error.find_first_of(" \r\n"), kCodeBytesMax));
 }
 
 std::string* Batch::NextRecord() {
@@ -92,13 +146,20 @@ Step Batch::LeaveToApplier(Request& request, RequestState state) {
   return Step::kDone;
 }
 
+Step Batch::LogWrite(Request& request) {
+  raft::AppendCommand(static_cast<uint64_t>(request.db), LoggedArgsOf(request), NextRecord());
+  pass.slow |= !IsFast(*request.command, ArgsOf(request));
+  LeaveToApplier(request, RequestState::kWrite);
+  // A blocking command may find nothing and wait again, so it must be the last request of its pass.
+  return next_blocks() ? EndPassAfterRequest() : Step::kDone;
+}
+
 // CLIENT REPLY SKIP counts requests, so a blocking command that runs again must not ask again.
 void Batch::DecideSuppression(Request& request) {
   if (std::exchange(request.suppression_decided, true)) return;
   const bool sends_messages =
       request.command != nullptr && request.command->Is(commands::Special::kSubscribe);
-  request.suppressed =
-      session_.TakeReplyGate() == SessionState::ReplyGate::kDrop && !sends_messages;
+  request.suppressed = session_.DropsReply() && !sends_messages;
 }
 
 Step Batch::EndPassAfterRequest() {

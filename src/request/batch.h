@@ -15,11 +15,12 @@
 //
 // A batch is executed in passes. A pass walks the requests in order. It answers a request at once
 // if it can, and encodes writes for the log. A short read that follows a write of the same pass is
-// attached to that log position, and the applier runs it there. So is a short script that cannot write.
+// attached to that log position, and the applier runs it there. So is a short script that cannot
+// write.
 //
 // No other client's write can come between the requests of a pass. So a WATCH that follows a write
-// needs to watch nothing, if the same pass reaches its EXEC, DISCARD or UNWATCH without another write.
-// Otherwise the pass ends before the WATCH, and the next one runs it anew.
+// needs to watch nothing, if the same pass reaches its EXEC, DISCARD or UNWATCH without another
+// write. Otherwise the pass ends before the WATCH, and the next one runs it anew.
 //
 // A pass also ends in these cases:
 //   - A slow request must see the pass's writes.
@@ -30,7 +31,10 @@
 // continues there. The replies of a pass are sent before the next pass begins.
 #pragma once
 
+#include <array>
+#include <cstddef>
 #include <cstdint>
+#include <deque>
 #include <memory>
 #include <string>
 #include <string_view>
@@ -41,25 +45,178 @@
 #include "base/trace.h"
 #include "commands/core/command.h"
 #include "commands/core/deferred_reply.h"
+#include "commands/core/expiry_args.h"
 #include "keyspace/due_keys.h"
+#include "net/connection.h"
 #include "net/loop.h"
+#include "raft/node/proposal.h"
 #include "raft/node/read_queue.h"
-#include "request/admission/breaker_watch.h"
-#include "request/admission/removal.h"
-#include "request/apply/local_proposal.h"
-#include "request/blocking/blocked_wait.h"
-#include "request/session/request_span.h"
-#include "request/session/requests.h"
-#include "request/session/session_state.h"
+#include "request/breaker.h"
+#include "request/session_state.h"
 #include "request/stage_stats.h"
+#include "request/transaction.h"
+#include "runtime/priority.h"
 #include "runtime/priority_channel.h"
 
 namespace kiwi::request {
 
-class Batch;
-struct LargeArgs;  // request/execute/large_args.h
+// --- requests ---
+//
+// The requests of a batch are views into the input buffer of their connection.
+//
+// The session parses the requests. Once it has submitted the batch, no request is added or removed.
+// The owner of the batch only records how each request was executed, and may replace arguments.
 
-// Returns the digest of a guard (raft::Guard). A `slots_version` of 0 demands no particular version.
+// Where the reply to a request comes from.
+enum class RequestState : uint8_t {
+  kWaiting,   // The request has not been executed yet.
+  kAnswered,  // The reply is in Pass::side at [side_begin, side_end), or already in the replies.
+  kWrite,     // The applier replies when it applies the request's record.
+  kRead,      // The applier runs the read at the pass's log position.
+  kExec,      // The applier runs the transaction at the pass's log position.
+};
+
+struct Request {
+  // --- as parsed ---
+  const commands::Command* const command;  // Null for an unknown command.
+  const uint32_t first_arg;
+  const uint32_t arg_count;
+  // If set, the only argument is the error text, and the connection will close.
+  const bool protocol_error = false;
+
+  // --- as executed ---
+  RequestState state = RequestState::kWaiting;
+  uint8_t resp_version = 2;      // The session's protocol version at execution.
+  bool suppressed = false;       // CLIENT REPLY OFF or SKIP drops the reply.
+  bool expiry_proposed = false;  // The read now judges expiry by the replicated clock alone.
+  uint8_t expiry_failures = 0;   // Deletions of expired keys that a leader change has lost.
+  bool suppression_decided = false;
+  bool tracking_decided = false;
+  bool reported = false;       // The statistics already count this WATCH or MULTI.
+  bool tracked = false;        // CLIENT TRACKING reports changes of the keys that it reads.
+  bool out_of_memory = false;  // MemoryLimiter::Reserve has failed.
+  bool on_replica = false;     // See Placement::on_replica.
+  int db = 0;                  // The session's database at execution.
+  uint32_t side_begin = 0;
+  uint32_t side_end = 0;
+  // EXEC keeps its transaction until the batch ends, because deferred replies may use the
+  // arguments.
+  std::unique_ptr<Transaction> transaction;
+  // The logged form of a script, a ONCE or a write with uploads. Empty for other commands.
+  std::vector<std::string_view> logged_args;
+
+  bool is_exec() const { return command != nullptr && command->Is(commands::Special::kExec); }
+};
+
+// Empties a string or a vector, and frees its memory if a large batch has made it grow.
+template <typename Buffer>
+void ClearBounded(Buffer* buffer) {
+  constexpr size_t kMaxKeptBytes = 64 << 10;
+  if (buffer->capacity() * sizeof(typename Buffer::value_type) > kMaxKeptBytes) {
+    *buffer = Buffer();  // Assigning {} would keep the memory.
+  } else {
+    buffer->clear();
+  }
+}
+
+class Requests {
+ public:
+  // --- for the session, before it submits the batch ---
+  void Clear();
+  // The parser appends the arguments of the next request to this vector. Add then makes a request
+  // of the arguments from `first_arg` on.
+  std::vector<std::string_view>& parsed_args() { return args_; }
+  void Add(const commands::Command* command, size_t first_arg, runtime::Priority priority);
+  // Adds a final request that reports a parse error. `text` must outlive the request.
+  void AddProtocolError(std::string_view text);
+  // Consumes the first `size` bytes of the connection's input, and keeps them alive because the
+  // arguments point into them.
+  void TakeInput(net::Connection& connection, size_t size);
+
+  // --- for the owner of the batch ---
+  // Replaces an argument without copying `text`, which must live as long as the requests (see
+  // Keep).
+  void ReplaceArg(const Request& request, size_t index, std::string_view text) {
+    args_[request.first_arg + index] = text;
+  }
+  std::string_view Keep(std::string text) { return kept_.emplace_back(std::move(text)); }
+  Request& operator[](size_t index) { return items_[index]; }
+
+  // --- accessors ---
+  const Request& operator[](size_t index) const { return items_[index]; }
+  size_t size() const { return items_.size(); }
+  bool empty() const { return items_.empty(); }
+  commands::Args ArgsOf(const Request& request) const {
+    return {args_.data() + request.first_arg, request.arg_count};
+  }
+  size_t bytes_held() const { return input_bytes_; }
+  runtime::Priority priority() const { return priority_; }  // All requests have the same priority.
+  // Returns true if the requests must not run on a net loop.
+  bool slow() const { return slow_; }
+  // Returns true if a request uses the keyspace, so that the circuit breaker applies to the batch.
+  bool on_keyspace() const { return on_keyspace_; }
+  // Returns true if a request may be slow by design (BLPOP, WAIT, DEBUG, RAFT …). The duration of
+  // the batch then says nothing about the health of the storage.
+  bool own_pace() const { return own_pace_; }
+
+ private:
+  // The arguments of all requests are views into block_, kept_ or constants.
+  std::vector<std::string_view> args_;
+  std::vector<Request> items_;
+  net::InputBlock block_;
+  std::deque<std::string> kept_;  // Strings that replace arguments.
+  size_t input_bytes_ = 0;
+  runtime::Priority priority_ = runtime::Priority::kNormal;
+  bool slow_ = false;
+  bool on_keyspace_ = false;
+  bool own_pace_ = false;
+};
+
+// --- passes ---
+
+// An expired key that the server removes through the log before a client's command can run.
+struct Removal {
+  int db = 0;
+  std::string key;
+  bool time_only = false;  // The record removes no key and only advances the replicated clock.
+
+  // Returns the arguments of the internal write. They point into `storage` and this object.
+  commands::Args Args(std::array<std::string_view, 2>* storage) const {
+    *storage = {commands::kExpireCommand, key};
+    return commands::Args(*storage).first(time_only ? 1 : 2);
+  }
+};
+
+struct BlockedQueue;
+
+// The reason why a wait ended without a result.
+enum class WaitEnd : uint8_t { kNone, kTimeout, kUnblocked, kClosed, kShutdown };
+
+// The wait of a batch's next command in BlockedClients. It persists across retries of the command.
+class BlockedWait {
+ public:
+  static constexpr size_t kNoRequest = static_cast<size_t>(-1);
+
+  // Set before the command waits for the first time.
+  size_t request = kNoRequest;  // The index of the blocking request in the batch.
+  int64_t deadline_ns = 0;      // Monotonic, or 0 for no timeout.
+  bool paused = false;          // The command could run, but CLIENT PAUSE holds it.
+
+  bool waited() const { return place_ != 0; }
+  WaitEnd end() const { return end_; }
+
+ private:
+  friend class BlockedClients;
+  uint64_t place_ = 0;  // The position among all waiting clients. 0 before the first wait.
+  WaitEnd end_ = WaitEnd::kNone;
+  BlockedQueue* queue_ = nullptr;  // Set while the client has its turn.
+};
+
+class Batch;
+struct LargeArgs;  // upload.h
+
+// Returns the digest of a guard (raft::Guard). A `slots_version` of 0 demands no particular
+// version.
 inline uint64_t GuardDigest(uint64_t user_digest, uint64_t slots_version) {
   return user_digest + slots_version;
 }
@@ -160,18 +317,17 @@ struct PassOutcome {
   PassTimes times;  // `dequeued` is set if the pass is timed or traced, the rest if it is sampled.
 };
 
-// The channel, the loop and the node call a batch through its virtual functions. The session
-// implements them, so that this header needs neither the session nor the batch runner.
-class Batch : public runtime::Task,
-              public net::LoopTask,
-              public LocalProposal,
-              public raft::ReadWaiter {
+// The channel and the node call a batch through its virtual functions. ClientBatch implements them
+// (batch_runner.h), so that this header does not depend on the batch runner.
+class Batch : public runtime::Task, public raft::Proposal, public raft::ReadWaiter {
  public:
-  explicit Batch(SessionState* session) : session_(*session) {}
+  // `on_return` runs on the session's loop after each pass, and takes the batch back.
+  Batch(SessionState* session, net::LoopTask* on_return)
+      : session_(*session), on_return_(*on_return) {}
 
   Requests requests;
-  TraceId trace_id;                   // Null unless the batch is traced or sampled for a span.
-  std::unique_ptr<RequestSpan> span;  // This is null unless the batch is sampled for export.
+  TraceId trace_id;      // Null unless the batch is traced or sampled for a span.
+  Span* span = nullptr;  // Null unless the batch has a span, which BatchTracer owns.
   WatchedBatch watched;  // Belongs to the loop, even while another thread owns the batch.
   Submission submission;
   Pass pass;
@@ -187,11 +343,10 @@ class Batch : public runtime::Task,
   // the current version of the slot states.
   uint64_t BeginPass(uint64_t slots_version);
   // Reports a failed request to the span of the batch, if there is one.
-  void NoteError(std::string_view error) const {
-    if (span != nullptr) span->NoteError(error);
-  }
+  void NoteError(std::string_view error) const;
   bool has_pending_writes() const { return !pass.encoded.empty(); }
-  // Returns the buffer for the pass's next record. The records begin with a guard for the session's user.
+  // Returns the buffer for the pass's next record. The records begin with a guard for the session's
+  // user.
   std::string* NextRecord();
   // Discards the records and writes a new guard, which demands `user_digest` and the pass's version
   // of the slot states.
@@ -206,6 +361,7 @@ class Batch : public runtime::Task,
   bool next_has_blocked() const { return next_blocks() && wait.waited(); }
   // Returns true if the next request may write or publish.
   virtual bool MayReplicate() const = 0;
+  net::LoopTask& on_return() { return on_return_; }
   SessionState& session() { return session_; }
   const SessionState& session() const { return session_; }
   // Returns true if the request's large arguments were uploaded.
@@ -229,6 +385,9 @@ class Batch : public runtime::Task,
   void MarkAnswered(Request& request, size_t begin);
   // Lets the applier answer the request at the pass's log position.
   Step LeaveToApplier(Request& request, RequestState state);
+  // Adds the request's record to the pass, and leaves the request to the applier. The caller has
+  // reserved its memory.
+  Step LogWrite(Request& request);
   // Ends the pass after a request that was left to the applier.
   Step EndPassAfterRequest();
   // Continues the batch on a worker, after the pending writes if there are any.
@@ -252,7 +411,7 @@ class Batch : public runtime::Task,
   // A write is not retried after its client has left. It could pop an element that nobody receives,
   // or overwrite what the client wrote after reconnecting.
   bool WantsRetry() const final {
-    return !session_.closed() && !session_.input_ended() && !session_.killed();
+    return !session_.closed() && !session_.input_ended() && !session_.record->killed();
   }
   runtime::Priority priority() const final { return requests.priority(); }
   bool slow() const final { return pass.slow; }
@@ -267,6 +426,7 @@ class Batch : public runtime::Task,
   void DecideSuppression(Request& request);
 
   SessionState& session_;
+  net::LoopTask& on_return_;
 };
 
 }  // namespace kiwi::request

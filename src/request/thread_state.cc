@@ -6,6 +6,8 @@
 
 namespace kiwi::request {
 
+using runtime::Priority;
+
 namespace {
 
 thread_local net::Loop* t_loop = nullptr;
@@ -35,5 +37,27 @@ MayBlock ThreadMayBlock() {
 HoldingStripes::HoldingStripes() : held_before_(std::exchange(t_holds_stripes, true)) {}
 
 HoldingStripes::~HoldingStripes() { t_holds_stripes = held_before_; }
+
+// --- yielding to urgent work ---
+
+namespace {
+
+// The long read continues after this many tasks, so that it cannot starve.
+constexpr int kTasksBetweenSteps = 4;
+
+thread_local Priority t_level = Priority::kCritical;
+
+}  // namespace
+
+RunningAt::RunningAt(Priority level) : before_(t_level) { t_level = level; }
+RunningAt::~RunningAt() { t_level = before_; }
+
+void RunMoreUrgent(runtime::PriorityChannel& channel) {
+  for (int i = 0; i < kTasksBetweenSteps; ++i) {
+    runtime::Task* const task = channel.TryPopAbove(t_level);
+    if (task == nullptr) return;
+    task->Run();
+  }
+}
 
 }  // namespace kiwi::request

@@ -1,10 +1,13 @@
-// Tells code on the request path which kind of thread runs it.
+// Thread-local state of the request path: which kind of thread runs the code, whether it may block,
+// and at which priority it runs.
 #pragma once
 
 #include <cstdint>
 
 #include "base/thread.h"
 #include "net/loop.h"
+#include "runtime/priority.h"
+#include "runtime/priority_channel.h"
 
 namespace kiwi::request {
 
@@ -34,5 +37,29 @@ class HoldingStripes {
  private:
   const bool held_before_;
 };
+
+// --- yielding to urgent work ---
+//
+// Lets long reads yield to urgent work. A worker runs such a read in steps
+// (commands/core/deferred_reply.h), and runs tasks of higher priority between the steps. So an
+// urgent task waits for at most one step, even if all workers are busy with long reads. A read that
+// holds a partial reply never goes back into the queue for this.
+
+// Sets the priority of the calling thread's work until the end of the scope. Scopes may nest, each
+// with a higher priority than the enclosing one.
+class RunningAt {
+ public:
+  explicit RunningAt(runtime::Priority level);
+  ~RunningAt();
+  RunningAt(const RunningAt&) = delete;
+  RunningAt& operator=(const RunningAt&) = delete;
+
+ private:
+  const runtime::Priority before_;
+};
+
+// Runs a few queued tasks whose priority is above the thread's. Call this between two steps, while
+// holding no lock.
+void RunMoreUrgent(runtime::PriorityChannel& channel);
 
 }  // namespace kiwi::request

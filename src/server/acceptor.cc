@@ -9,7 +9,7 @@
 #include "base/log.h"
 #include "net/connection.h"
 #include "net/loop_pool.h"
-#include "request/session/loop_state.h"
+#include "request/dispatcher.h"
 #include "request/stats.h"
 
 namespace kiwi::server {

@@ -11,7 +11,7 @@
 #include "base/strangers.h"
 #include "connection/client_registry.h"
 #include "net/handshaker.h"
-#include "request/session/session.h"
+#include "request/session.h"
 #include "server/admin/backup_fetches.h"
 #include "server/client_ports.h"
 #include "server/sentinel/sentinel_service.h"

@@ -3,7 +3,7 @@
 
 #include "net/loop_pool.h"
 #include "raft/node/node.h"
-#include "request/admission/dispatcher.h"
+#include "request/dispatcher.h"
 #include "server/unique_task.h"
 
 namespace kiwi::server {

@@ -3,9 +3,7 @@
 #include <string>
 #include <utility>
 
-#include "request/execute/internal_write.h"
-#include "request/execute/upload.h"
-#include "request/execute/urgent.h"
+#include "request/thread_state.h"
 #include "server/settings/cluster_settings.h"
 
 namespace kiwi::server {
@@ -44,64 +42,34 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       settings(engine.get(), options.settings),
       audit(options.audit, clock),
       cluster_users(engine.get(), &users),
-      redirect(&engine->node(), &engine->keyspace().slots()),
       stats(commands::CommandTable::Get().id_count()),
       stages(commands::CommandTable::Get().id_count()),
       stall_watch(&engine->node(), &latency, request::PlaceOf(options.engine).log_path,
                   options.cluster.has_value()),
       channel(options.channel),
       workers(&channel, "kiwi-worker"),
-      recorder(&stats, &monitors, &users.log(), &audit, clock,
-               [this](const auto&... call) { slow_calls.Record(call...); }),
-      memory(
-          &engine->keyspace(), &engine->node(), &stats,
-          [this](int db, const auto& args, request::Evictor::OnReply done) {
-            request::InternalWrite::Propose(engine->node(), runtime::Priority::kHigh, db, args,
-                                            std::move(done));
-          },
-          [this] { reclaimer.Wake(); }),
-      authorizer(&engine->node(), &engine->keyspace(), &users, &client_gate, &recorder),
-      admission(&engine->node(), &authorizer, &client_gate, &engine->keyspace().slots(),
-                options.cluster_enabled ? &redirect : nullptr, &breaker, &memory, &recorder),
-      reads(&engine->keyspace(), &engine->node(), view, &dispatcher, &keyspace_events, &recorder),
-      writes(&admission, &memory, &reads, &recorder),
-      scripts(&engine->keyspace(), &pubsub, &admission, &memory, &reads, &recorder),
-      once(&admission, &memory, &scripts, &recorder),
-      transactions(&engine->keyspace(), &engine->node(), &admission, &memory, &reads, &scripts,
-                   &recorder, SettingsWriteOf),
-      blocking(&engine->keyspace(), &blocked_clients, &replica_waits, &dispatcher, &reads,
-               &recorder, &engine->node().running_clock()),
-      runner({.node = &engine->node(),
-              .server = view,
-              .dispatcher = &dispatcher,
-              .gate = &client_gate,
-              .admission = &admission,
-              .authorizer = &authorizer,
-              .memory = &memory,
-              .recorder = &recorder,
-              .reads = &reads,
-              .writes = &writes,
-              .scripts = &scripts,
-              .once = &once,
-              .transactions = &transactions,
-              .blocking = &blocking,
-              .slot_waits = &slot_waits,
-              .upload =
-                  [this](request::Batch& batch) {
-                    request::Upload::Begin(engine->node(), memory.budget(), dispatcher, batch);
-                  },
-              .drop_uploads =
-                  [this](const request::LargeArgs& args) {
-                    request::Upload::DropAll(engine->node(), args);
-                  }}),
-      slow_calls(&recorder, &command_logs, &latency, clock),
-      replica_waits(&engine->node(), clock, [this](request::Batch& b) { dispatcher.Resume(b); }),
-      slot_waits(&engine->keyspace().slots(), clock,
-                 [this](request::Batch& b) { dispatcher.Resume(b); }),
-      blocked_clients(clock, [this](request::Batch& b) { dispatcher.Resume(b); }),
+      path({.keyspace = &engine->keyspace(),
+            .node = &engine->node(),
+            .clock = clock,
+            .server = view,
+            .users = &users,
+            .audit = &audit,
+            .pubsub = &pubsub,
+            .monitors = &monitors,
+            .events = &keyspace_events,
+            .gate = &client_gate,
+            .breaker = &breaker,
+            .dispatcher = &dispatcher,
+            .backpressure = &backpressure,
+            .stats = &stats,
+            .cluster_enabled = options.cluster_enabled,
+            .on_slow = [this](const auto&... call) { slow_calls.Record(call...); },
+            .near_memory_limit = [this] { reclaimer.Wake(); },
+            .settings_write_of = SettingsWriteOf}),
+      slow_calls(&path.recorder, &command_logs, &latency, clock),
       pubsub(/*counts_all_nodes=*/!options.cluster_enabled, clock,
              [this] { return engine->node().applied_index(); }),
-      tracking(&registry, &blocked_clients),
+      tracking(&registry, &path.blocked),
       feed(&engine->keyspace(), &client_settings),
       keyspace_events(&engine->keyspace(), &pubsub, &feed, &tracking),
       monitors(clock),
@@ -111,21 +79,15 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       sentinel(options.ports[PortKind::kSentinel], options.ports[PortKind::kSentinelTls],
                options.sentinel_password, &audit, [view] { return view->cluster->Describe(); }),
       acceptor(&registry, &backup_fetches, &sentinel, options.tls.get(), clock,
-               {.runner = &runner,
-                .dispatcher = &dispatcher,
+               {.path = &path,
                 .settings = &client_settings,
                 .users = &users,
                 .audit = &audit,
-                .users_are_current = [this] { return authorizer.UsersAreCurrent(); },
-                .keyspace = &engine->keyspace(),
-                .blocked = &blocked_clients,
+                .users_are_current = [this] { return path.authorizer.UsersAreCurrent(); },
                 .pubsub = &pubsub,
                 .monitors = &monitors,
                 .tracking = &tracking,
                 .feed = &feed,
-                .gate = &client_gate,
-                .breaker = &breaker,
-                .backpressure = &backpressure,
                 .loops = &loops,
                 .stats = &stats,
                 .stages = &stages}),
@@ -138,18 +100,18 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       span_exporter(options.tracing, &Spans()),
       metrics(options.metrics, this, clock),
       apply_dispatcher(&engine->node(), &dispatcher, &loops, &channel),
-      cluster_watch(&roster, &dispatcher, &admission, &pubsub, &sentinel, &feed, &identity,
+      cluster_watch(&roster, &dispatcher, &path.admission, &pubsub, &sentinel, &feed, &identity,
                     local_node(), options.sentinel_master_name),
       isolation_watch(&engine->node(), &registry, &breaker, clock),
-      divergence_watch(local_node(), &admission, &registry, &channel),
+      divergence_watch(local_node(), &path.admission, &registry, &channel),
       key_watch(engine.get()),
-      reclaimer(engine.get(), &reads, &memory.evictor(), &channel,
+      reclaimer(engine.get(), &path.reads, &path.memory.evictor(), &channel,
                 [this] {
                   return dispatcher.draining() || dispatcher.paused() || cron.housekeeping_paused();
                 }),
       defragmenter(engine.get(), &channel, clock),
-      client_evictor(&registry, &client_settings, &memory, &stats),
-      cron(engine.get(), &reads, &memory, &dispatcher, clock, &channel,
+      client_evictor(&registry, &client_settings, &path.memory, &stats),
+      cron(engine.get(), &path.reads, &path.memory, &dispatcher, clock, &channel,
            {.stall_watch = &stall_watch,
             .cluster_watch = &cluster_watch,
             .isolation_watch = &isolation_watch,
@@ -163,9 +125,9 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
             .memory_peak = &memory_peak,
             .tracking = &tracking,
             .client_evictor = &client_evictor,
-            .admission = &admission,
-            .blocked = &blocked_clients,
-            .slot_waits = &slot_waits,
+            .admission = &path.admission,
+            .blocked = &path.blocked,
+            .slot_waits = &path.slot_waits,
             .reclaimer = &reclaimer,
             .defragmenter = &defragmenter}) {
   if (cluster) pubsub.SetWire(&cluster->router());
@@ -182,22 +144,13 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
   });
   engine->keyspace().SetBetweenHolds([this] { request::RunMoreUrgent(channel); });
   engine->keyspace().slots().Subscribe([this](const keyspace::SlotStates::Table& before) {
-    blocked_clients.OnSlotsChanged(before, engine->keyspace().slots());
+    path.blocked.OnSlotsChanged(before, engine->keyspace().slots());
   });
-  engine->applier().Connect({.runner = &runner,
-                             .reads = &reads,
-                             .scripts = &scripts,
-                             .transactions = &transactions,
-                             .blocking = &blocking,
-                             .blocked = &blocked_clients,
-                             .memory = &memory,
-                             .recorder = &recorder,
-                             .pubsub = &pubsub,
-                             .on_void = [this](raft::RecordPosition position, std::string_view name,
-                                               std::string_view bytes) {
-                               audit.AddVoid(position.ToString(), name);
-                               engine->KeepVoided(bytes);
-                             }});
+  engine->applier().Connect(
+      &path, [this](raft::RecordPosition position, std::string_view name, std::string_view bytes) {
+        audit.AddVoid(position.ToString(), name);
+        engine->KeepVoided(bytes);
+      });
 }
 
 membership::LocalNode Components::local_node() {

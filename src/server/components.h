@@ -17,15 +17,11 @@
 #include "pubsub/monitors.h"
 #include "pubsub/pubsub.h"
 #include "replication/data_file.h"
-#include "request/admission/breaker.h"
-#include "request/admission/client_gate.h"
-#include "request/admission/dispatcher.h"
-#include "request/admission/redirect.h"
-#include "request/apply/engine.h"
-#include "request/blocking/blocked_clients.h"
-#include "request/blocking/replica_waits.h"
-#include "request/blocking/slot_waits.h"
-#include "request/execute/batch_runner.h"
+#include "request/admission.h"
+#include "request/breaker.h"
+#include "request/dispatcher.h"
+#include "request/engine.h"
+#include "request/request_path.h"
 #include "request/stage_stats.h"
 #include "request/stats.h"
 #include "runtime/priority_channel.h"
@@ -81,7 +77,6 @@ struct Components {
   acl::AclUsers users;
   acl::AuditLog audit;
   ClusterUsers cluster_users;
-  request::Redirect redirect;
   int64_t started_unix_ms = 0;
   int64_t started_ns = 0;  // Server::Start sets both times. This one is monotonic.
 
@@ -95,21 +90,8 @@ struct Components {
   connection::ClientRegistry registry;
   runtime::PriorityChannel channel;
   runtime::WorkerPool workers;
-  request::CommandRecorder recorder;
-  request::MemoryLimiter memory;
-  request::Authorizer authorizer;
-  request::Admission admission;
-  request::ReadPath reads;
-  request::WritePath writes;
-  request::ScriptRunner scripts;
-  request::OnceRunner once;
-  request::TransactionRunner transactions;
-  request::BlockingController blocking;
-  request::BatchRunner runner;
+  request::RequestPath path;
   SlowCallRecorder slow_calls;
-  request::ReplicaWaits replica_waits;
-  request::SlotWaits slot_waits;
-  request::BlockedClients blocked_clients;
   pubsub::Pubsub pubsub;
   pubsub::Tracking tracking;
   replication::ReplicationFeed feed;

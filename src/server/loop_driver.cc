@@ -4,7 +4,7 @@
 #include <memory>
 
 #include "base/clock.h"
-#include "request/session/loop_state.h"
+#include "request/dispatcher.h"
 #include "request/thread_state.h"
 
 namespace kiwi::server {

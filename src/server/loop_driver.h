@@ -4,9 +4,9 @@
 #include "base/clock.h"
 #include "net/loop.h"
 #include "pubsub/pubsub.h"
-#include "request/admission/breaker.h"
-#include "request/apply/engine.h"
-#include "request/session/backpressure.h"
+#include "request/breaker.h"
+#include "request/dispatcher.h"
+#include "request/engine.h"
 #include "runtime/priority_channel.h"
 
 namespace kiwi::server {

@@ -7,14 +7,14 @@
 #include <string>
 
 #include "acl/audit_log.h"
-#include "acl/writes.h"
+#include "acl/users.h"
 #include "connection/client_settings.h"
 #include "membership/cluster.h"
 #include "membership/roster.h"
 #include "metrics/otlp_exporter.h"
 #include "net/listener.h"
-#include "request/admission/breaker.h"
-#include "request/apply/engine.h"
+#include "request/breaker.h"
+#include "request/engine.h"
 #include "runtime/priority_channel.h"
 #include "server/client_ports.h"
 #include "server/pool_autoscaler.h"

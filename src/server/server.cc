@@ -49,10 +49,10 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
                config::Config* config, Clock* clock, const ProcessHooks& hooks)
     : parts_(options, std::move(engine), clock, &view_),
       config_(config, parts_.engine.get(), &parts_.users, &parts_.cluster_users),
-      clients_(&parts_.registry, &parts_.blocked_clients, &parts_.dispatcher, clock),
+      clients_(&parts_.registry, &parts_.path.blocked, &parts_.dispatcher, clock),
       persistence_(parts_.engine.get(), &parts_.backup_fetches, &parts_.archive, &parts_.data_files,
                    options.backup_dir, hooks.request_shutdown),
-      keyspace_(parts_.engine.get(), &parts_.reads),
+      keyspace_(parts_.engine.get(), &parts_.path.reads),
       cluster_(&parts_.roster, parts_.local_node(), options.cluster_enabled,
                options.sentinel_master_name),
       info_(&parts_, config, &cluster_, &clients_, &keyspace_),
@@ -154,7 +154,7 @@ Status Server::StartComponents() {
   // Without a running exporter, the replay would write log lines about each sampled request.
   KIWI_RETURN_IF_ERROR(parts_.span_exporter.Start(parts_.options.engine.node.core.id));
   KIWI_RETURN_IF_ERROR(parts_.engine->node().Start());
-  if (parts_.admission.lacks_shard_options()) {
+  if (parts_.path.admission.lacks_shard_options()) {
     return {StatusCode::kInvalidArgument,
             "the data directory belongs to a shard; set cluster-enabled yes and raft.port"};
   }
@@ -195,9 +195,9 @@ void Server::Stop() {
   parts_.autoscaler.Stop();
   parts_.key_watch.Stop();
   parts_.acceptor.Close();
-  parts_.replica_waits.Stop();
-  parts_.slot_waits.Stop();
-  parts_.blocked_clients.Stop();
+  parts_.path.replica_waits.Stop();
+  parts_.path.slot_waits.Stop();
+  parts_.path.blocked.Stop();
   while (parts_.dispatcher.under_way() > 0 && parts_.clock->MonotonicNs() < deadline_ns) {
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }

@@ -85,9 +85,10 @@ Sharding::Sharding(Components* parts, const config::Config* config, commands::Se
       publish_sender_(local(), &parts->pubsub),
       publish_receiver_(local(), &parts->pubsub),
       migrator_(local()),
-      step_server_(
-          local(), &parts->memory.budget(),
-          [parts](uint64_t bytes) { return parts->memory.evictor().EvictFor(bytes).bytes != 0; }),
+      step_server_(local(), &parts->path.memory.budget(),
+                   [parts](uint64_t bytes) {
+                     return parts->path.memory.evictor().EvictFor(bytes).bytes != 0;
+                   }),
       distributor_(local()),
       change_forwarder_(local()),
       health_cache_(local()),
@@ -123,7 +124,7 @@ Sharding::Sharding(Components* parts, const config::Config* config, commands::Se
   view->shards = &directory_;
   view->shared = &change_forwarder_;
   view->migration = &migrator_;
-  parts->redirect.SetOwnerLookup(
+  parts->path.redirect.SetOwnerLookup(
       [this](uint16_t slot, bool tls) { return OwnerAddress(slot, tls); });
 }
 

@@ -1,5 +1,5 @@
 // ACL: the users and what they may do. The rules are in acl/rules.h, what follows from them in
-// acl/permissions.h. Users change through the log (acl/writes.h); the log of refusals is this node's own.
+// acl/permissions.h. Users change through the log (acl/users.h); the log of refusals is this node's own.
 #include <openssl/rand.h>
 #include <spdlog/fmt/fmt.h>
 
@@ -9,7 +9,6 @@
 
 #include "acl/audit_log.h"
 #include "acl/users.h"
-#include "acl/writes.h"
 #include "base/check.h"
 #include "base/numbers.h"
 #include "commands/admin/command_docs.h"

@@ -9,7 +9,6 @@
 
 #include "acl/rules.h"
 #include "acl/users.h"
-#include "acl/writes.h"
 #include "base/fields.h"
 #include "base/numbers.h"
 #include "commands/admin/settings.h"

@@ -20,7 +20,7 @@ struct ReplicaOptions {
   bool takes_field_expiry = false;
 };
 
-// A place in the stream of changes that replicas receive (replication/stream.h).
+// A place in the stream of changes that replicas receive (replication/feed.h).
 struct StreamPosition {
   std::string id;       // of the stream
   uint64_t offset = 0;  // bytes of it before this place

@@ -21,7 +21,7 @@
 #include "identity/view.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/scripts.h"
-#include "request/apply/apply_watch.h"
+#include "request/apply_watch.h"
 
 namespace kiwi::ctl {
 namespace {

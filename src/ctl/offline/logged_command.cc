@@ -5,7 +5,7 @@
 #include <algorithm>
 #include <vector>
 
-#include "acl/writes.h"
+#include "acl/users.h"
 #include "archive/target.h"
 #include "base/split_args.h"
 #include "base/text.h"

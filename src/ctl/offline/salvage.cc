@@ -9,7 +9,7 @@
 #include "ctl/offline/logged_command.h"
 #include "ctl/offline/stored_checkpoint.h"
 #include "keyspace/write_checksum.h"
-#include "request/apply/applier.h"
+#include "request/applier.h"
 #include "script/interpreter.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"

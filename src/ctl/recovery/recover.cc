@@ -12,7 +12,7 @@
 #include <tuple>
 #include <utility>
 
-#include "acl/writes.h"
+#include "acl/users.h"
 #include "base/hash.h"
 #include "base/random.h"
 #include "commands/cluster/shared_state.h"

@@ -10,7 +10,7 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "commands/views/persistence_view.h"
-#include "request/apply/engine.h"
+#include "request/engine.h"
 
 namespace kiwi::server {
 

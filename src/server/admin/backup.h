@@ -4,13 +4,13 @@
 #include <cstdint>
 #include <string>
 
-#include "acl/writes.h"
+#include "acl/users.h"
 #include "archive/restore.h"
 #include "base/clock.h"
 #include "base/status.h"
 #include "datadir/snapshot_keeper.h"
 #include "raft/core/types.h"
-#include "request/apply/engine.h"
+#include "request/engine.h"
 
 namespace kiwi::server {
 

@@ -11,7 +11,7 @@
 #include "commands/views/persistence_view.h"
 #include "keyspace/reaper.h"
 #include "raft/node/state_machine.h"
-#include "request/apply/engine.h"
+#include "request/engine.h"
 
 namespace kiwi::server {
 

@@ -7,8 +7,8 @@
 #include "base/clock.h"
 #include "commands/views/clients_view.h"
 #include "connection/client_registry.h"
-#include "request/admission/dispatcher.h"
-#include "request/blocking/blocked_clients.h"
+#include "request/blocking.h"
+#include "request/dispatcher.h"
 
 namespace kiwi::server {
 

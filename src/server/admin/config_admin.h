@@ -7,7 +7,7 @@
 #include "acl/users.h"
 #include "commands/views/config_view.h"
 #include "config/config.h"
-#include "request/apply/engine.h"
+#include "request/engine.h"
 #include "server/settings/cluster_users.h"
 
 namespace kiwi::server {

@@ -1,6 +1,6 @@
 #include "server/admin/keyspace_admin.h"
 
-#include "request/execute/internal_write.h"
+#include "request/internal_write.h"
 #include "request/thread_state.h"
 
 namespace kiwi::server {
@@ -24,7 +24,8 @@ void KeyspaceAdmin::Read(int db, keyspace::StripeSet stripes,
 
 std::string KeyspaceAdmin::Write(int db, std::span<const std::string_view> args) {
   if (request::HoldsStripes()) return {};
-  return request::ExecuteInternalWrite(engine_->node(), db, {args.begin(), args.end()});
+  return request::ToResp(
+      request::ExecuteInternalWrite(engine_->node(), db, {args.begin(), args.end()}));
 }
 
 }  // namespace kiwi::server

@@ -6,8 +6,8 @@
 #include <string_view>
 
 #include "commands/views/keyspace_view.h"
-#include "request/apply/engine.h"
-#include "request/execute/read_path.h"
+#include "request/engine.h"
+#include "request/read_path.h"
 
 namespace kiwi::server {
 

@@ -8,7 +8,7 @@
 
 #include "commands/views/persistence_view.h"
 #include "replication/data_file.h"
-#include "request/apply/engine.h"
+#include "request/engine.h"
 #include "server/admin/archive_service.h"
 #include "server/admin/backup_fetches.h"
 #include "server/admin/key_rotation.h"

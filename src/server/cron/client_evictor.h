@@ -6,7 +6,7 @@
 
 #include "connection/client_registry.h"
 #include "connection/client_settings.h"
-#include "request/admission/memory_limiter.h"
+#include "request/maxmemory.h"
 #include "request/stats.h"
 
 namespace kiwi::server {

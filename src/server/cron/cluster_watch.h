@@ -12,8 +12,8 @@
 #include "membership/roster.h"
 #include "pubsub/pubsub.h"
 #include "replication/feed.h"
-#include "request/admission/admission.h"
-#include "request/admission/dispatcher.h"
+#include "request/admission.h"
+#include "request/dispatcher.h"
 #include "server/sentinel/sentinel_service.h"
 
 namespace kiwi::server {

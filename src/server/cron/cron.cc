@@ -2,7 +2,7 @@
 
 #include <string>
 
-#include "request/execute/internal_write.h"
+#include "request/internal_write.h"
 #include "request/thread_state.h"
 #include "server/stats/allocator.h"
 
@@ -72,9 +72,9 @@ void Cron::LogWallClock() {
   if (!node.ReadAllowed() || node.storage_failed() || !node.running_clock().WallClockWasSet())
     return;
   if (wall_clock_under_way_.exchange(true)) return;
-  request::InternalWrite::Propose(node, runtime::Priority::kHigh, 0,
-                                  {std::string(commands::kExpireCommand)},
-                                  [this](const std::string&) { wall_clock_under_way_ = false; });
+  request::InternalWrite::Propose(
+      node, runtime::Priority::kHigh, 0, {std::string(commands::kExpireCommand)},
+      [this](const request::WriteResult&) { wall_clock_under_way_ = false; });
   node.Kick(request::ThreadMayBlock());
 }
 

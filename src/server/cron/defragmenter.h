@@ -8,7 +8,7 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "keyspace/defrag_cursor.h"
-#include "request/apply/engine.h"
+#include "request/engine.h"
 #include "server/unique_task.h"
 
 namespace kiwi::server {

@@ -5,7 +5,7 @@
 
 #include "base/log.h"
 #include "commands/admin/checksum.h"
-#include "request/execute/internal_write.h"
+#include "request/internal_write.h"
 #include "request/thread_state.h"
 
 namespace kiwi::server {
@@ -70,7 +70,7 @@ void DivergenceWatch::Tick() {
   if (command.empty()) return;
   proposing_ = true;
   request::InternalWrite::Propose(node, runtime::Priority::kHigh, 0, command,
-                                  [this](const std::string&) { proposing_ = false; });
+                                  [this](const request::WriteResult&) { proposing_ = false; });
   node.Kick(request::ThreadMayBlock());
 }
 
@@ -218,10 +218,11 @@ Status DivergenceWatch::Repair() {
 Status DivergenceWatch::Accept() {
   if (outcome_ == Outcome::kAgreed) return NoAlarm();
   repairing_ = false;
-  const std::string reply =
+  const request::WriteResult restarted =
       request::ExecuteInternalWrite(own_.node(), 0, {std::string(commands::kCheckRestartCommand)});
-  if (reply.starts_with('-')) {
-    return {StatusCode::kBusy, "cannot restart the checksum: " + reply.substr(1, reply.size() - 3)};
+  if (!restarted.ok()) {
+    return {StatusCode::kBusy,
+            "cannot restart the checksum: " + std::string(restarted.status().message())};
   }
   KIWI_LOG(kWarn, "an operator has accepted this node's data, the checksum restarts");
   const std::shared_ptr<datadir::StateStore> store = own_.engine->snapshots().store();

@@ -14,7 +14,7 @@
 #include "connection/client_registry.h"
 #include "membership/checksums.h"
 #include "membership/local_node.h"
-#include "request/admission/admission.h"
+#include "request/admission.h"
 #include "server/unique_task.h"
 
 namespace kiwi::server {

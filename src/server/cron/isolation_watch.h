@@ -10,7 +10,7 @@
 #include "base/clock.h"
 #include "connection/client_registry.h"
 #include "raft/node/node.h"
-#include "request/admission/breaker.h"
+#include "request/breaker.h"
 
 namespace kiwi::server {
 

@@ -7,7 +7,7 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "base/thread.h"
-#include "request/apply/engine.h"
+#include "request/engine.h"
 
 namespace kiwi::server {
 

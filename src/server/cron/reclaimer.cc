@@ -7,9 +7,9 @@
 #include "commands/core/expiry_args.h"
 #include "keyspace/body.h"
 #include "keyspace/uploads.h"
-#include "request/execute/internal_write.h"
-#include "request/execute/upload.h"
+#include "request/internal_write.h"
 #include "request/thread_state.h"
+#include "request/upload.h"
 
 namespace kiwi::server {
 namespace {
@@ -44,8 +44,8 @@ struct Reclaimer::Round {
     if (!more || !progress || owner.paused_() || !owner.task_.Schedule()) owner.busy_ = false;
   }
 
-  void Note(const std::string& reply) {
-    if (reply.starts_with(':') && reply != ":0\r\n") progress = true;
+  void Note(const request::WriteResult& reply) {
+    if (reply.ok() && reply->count != 0) progress = true;
   }
 
   Reclaimer& owner;
@@ -88,8 +88,8 @@ void Reclaimer::Run() {
   round->more = expires_ && node_.is_leader() && Expire(round);
   // Live keys stay while dead ones are left to take.
   if (evicts_ && !round->more)
-    round->more = evictor_.EvictAhead(round->expired_bytes,
-                                      [round](const std::string& reply) { round->Note(reply); });
+    round->more = evictor_.EvictAhead(
+        round->expired_bytes, [round](const request::WriteResult& reply) { round->Note(reply); });
   node_.Kick(request::ThreadMayBlock());  // All proposals share one sync.
 }
 
@@ -166,8 +166,9 @@ void Reclaimer::ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey> ha
 }
 
 void Reclaimer::Propose(int db, const std::vector<std::string>& args, const RoundRef& round) {
-  request::InternalWrite::Propose(node_, runtime::Priority::kNormal, db, args,
-                                  [round](const std::string& reply) { round->Note(reply); });
+  request::InternalWrite::Propose(
+      node_, runtime::Priority::kNormal, db, args,
+      [round](const request::WriteResult& reply) { round->Note(reply); });
 }
 
 }  // namespace kiwi::server

@@ -12,9 +12,9 @@
 #include <string>
 #include <vector>
 
-#include "request/admission/evictor.h"
-#include "request/apply/engine.h"
-#include "request/execute/read_path.h"
+#include "request/engine.h"
+#include "request/maxmemory.h"
+#include "request/read_path.h"
 #include "server/unique_task.h"
 
 namespace kiwi::server {

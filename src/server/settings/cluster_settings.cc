@@ -12,8 +12,7 @@
 #include "config/option_table.h"
 #include "config/value.h"
 #include "keyspace/slot_states.h"
-#include "protocol/reply_check.h"
-#include "request/execute/internal_write.h"
+#include "request/internal_write.h"
 #include "request/thread_state.h"
 
 namespace kiwi::server {
@@ -127,10 +126,10 @@ void ClusterSettings::ProposeFirst() {
   request::InternalWrite::Propose(
       engine_.node(), runtime::Priority::kHigh, 0,
       commands::MakeConfigCommand(commands::kFirstConfigCommand, InForce(engine_), configured_),
-      [this](const std::string& reply) {
-        if (reply.starts_with('-')) {
+      [this](const request::WriteResult& reply) {
+        if (!reply.ok()) {
           KIWI_LOG(kWarn, "cannot store the settings of the new cluster, trying again error=\"{}\"",
-                   protocol::ErrorOf(reply));
+                   reply.status().message());
         }
         step_ = Step::kAsk;
       });

@@ -13,7 +13,7 @@
 #include "commands/core/command.h"
 #include "keyspace/settings.h"
 #include "raft/node/read_queue.h"
-#include "request/apply/engine.h"
+#include "request/engine.h"
 
 namespace kiwi::server {
 

@@ -6,9 +6,8 @@
 
 #include "base/log.h"
 #include "keyspace/slot_states.h"
-#include "protocol/reply_check.h"
-#include "request/apply/logged_users.h"
-#include "request/execute/internal_write.h"
+#include "request/engine.h"
+#include "request/internal_write.h"
 #include "request/thread_state.h"
 #include "server/settings/cluster_settings.h"
 
@@ -174,10 +173,10 @@ void ClusterUsers::ProposeFirst() {
   request::InternalWrite::Propose(
       engine_.node(), runtime::Priority::kHigh, 0,
       acl::MakeUsersCommand(acl::kFirstUsersCommand, configured_),
-      [this](const std::string& reply) {
-        if (reply.starts_with('-')) {
+      [this](const request::WriteResult& reply) {
+        if (!reply.ok()) {
           KIWI_LOG(kWarn, "cannot store the users of the new cluster, trying again error=\"{}\"",
-                   protocol::ErrorOf(reply));
+                   reply.status().message());
         }
         step_ = Step::kAsk;
       });

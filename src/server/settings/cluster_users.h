@@ -13,11 +13,10 @@
 #include <vector>
 
 #include "acl/users.h"
-#include "acl/writes.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "raft/node/read_queue.h"
-#include "request/apply/engine.h"
+#include "request/engine.h"
 
 namespace kiwi::server {
 

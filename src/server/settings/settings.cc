@@ -374,7 +374,7 @@ void BindSettings(Config* config, Server* server) {
     parts->client_settings.SetReportsUnknown(c.Get<"network.unknown-outcome">() == "error");
   });
   bind({"network.read-only"}, [parts](const Config& c) {
-    parts->admission.RefuseWrites(request::Admission::kReadOnly, c.Get<"network.read-only">());
+    parts->path.admission.RefuseWrites(request::Admission::kReadOnly, c.Get<"network.read-only">());
   });
   config->OnChange("min-replicas-to-write", [parts](const Config& c) {
     parts->cluster_watch.SetMinReplicas(c.Get<"min-replicas-to-write">());

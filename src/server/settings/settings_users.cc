@@ -9,7 +9,7 @@
 
 #include "acl/file.h"
 #include "base/log.h"
-#include "request/execute/internal_write.h"
+#include "request/internal_write.h"
 #include "request/thread_state.h"
 #include "server/settings/cluster_users.h"
 #include "storage/fs/filesystem.h"

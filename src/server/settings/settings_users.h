@@ -3,7 +3,7 @@
 
 #include <string>
 
-#include "acl/writes.h"
+#include "acl/users.h"
 #include "base/status.h"
 #include "config/config.h"
 #include "server/components.h"

@@ -360,7 +360,7 @@ void InfoCollector::CollectClients(InfoStats* stats) {
   auto& clients = stats->clients;
   clients.connected = parts_->registry.count();
   clients.maxclients = parts_->acceptor.max_clients();
-  const request::BlockedClients::KeyCounts keys = parts_->blocked_clients.CountKeys();
+  const request::BlockedClients::KeyCounts keys = parts_->path.blocked.CountKeys();
   clients.blocking_keys = keys.awaited;
   clients.blocking_keys_on_nokey = keys.needed;
   const request::Dispatcher& dispatcher = parts_->dispatcher;
@@ -410,7 +410,7 @@ void InfoCollector::CollectMemory(commands::MemoryStats* memory) {
   memory->backends = engine.log().GetStats().memory_bytes;
   memory->resident = ResidentBytes();
   memory->system_total = PhysicalBytes();
-  memory->maxmemory = parts_->memory.limit_bytes();
+  memory->maxmemory = parts_->path.memory.limit_bytes();
   memory->maxmemory_policy = config_->Get<"maxmemory-policy">();
 }
 

@@ -44,8 +44,8 @@ void AddMemory(Components& parts, Scrape* out) {
   out->Add(RuntimeFamily("kiwi_memory_limit_bytes"), {},
            D(std::min(PhysicalBytes(), CgroupLimitBytes().value_or(UINT64_MAX))));
   out->Add(RuntimeFamily("kiwi_maxmemory_bytes"),
-           {{"eviction", parts.memory.evictor().enabled() ? "yes" : "no"}},
-           D(parts.memory.limit_bytes()));
+           {{"eviction", parts.path.memory.evictor().enabled() ? "yes" : "no"}},
+           D(parts.path.memory.limit_bytes()));
 }
 
 void AddAudit(const acl::AuditStats& audit, Scrape* out) {

@@ -1,6 +1,6 @@
 #include "server/stats/runtime_stats.h"
 
-#include "request/session/loop_state.h"
+#include "request/dispatcher.h"
 #include "server/components.h"
 #include "server/stats/metrics_families.h"
 

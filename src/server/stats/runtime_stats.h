@@ -4,7 +4,7 @@
 
 #include <span>
 
-#include "request/session/backpressure.h"
+#include "request/dispatcher.h"
 #include "server/pool_autoscaler.h"
 #include "server/stats/stat_table.h"
 

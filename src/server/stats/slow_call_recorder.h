@@ -4,7 +4,7 @@
 #include <cstdint>
 
 #include "base/clock.h"
-#include "request/execute/command_recorder.h"
+#include "request/command_recorder.h"
 #include "server/stats/command_log.h"
 #include "server/stats/latency.h"
 

@@ -16,7 +16,7 @@
 #include "commands/cluster/shared_state.h"
 #include "config/members.h"
 #include "identity/admission.h"
-#include "request/execute/client_write_scope.h"
+#include "request/internal_write.h"
 #include "shard/core/check_in.h"
 #include "shard/core/generation.h"
 

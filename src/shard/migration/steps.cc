@@ -8,7 +8,7 @@
 
 #include "base/fields.h"
 #include "commands/cluster/migration_log.h"
-#include "request/admission/removal.h"
+#include "request/batch.h"
 #include "shard/core/check_in.h"
 #include "shard/node/local_shard.h"
 

@@ -10,7 +10,7 @@
 #include <tuple>
 
 #include "base/status.h"
-#include "request/admission/memory_budget.h"
+#include "request/maxmemory.h"
 #include "shard/core/migration.h"
 #include "shard/node/local_shard.h"
 

@@ -7,7 +7,7 @@
 #include <utility>
 #include <vector>
 
-#include "acl/writes.h"
+#include "acl/users.h"
 #include "base/fields.h"
 #include "base/hash.h"
 #include "base/random.h"

@@ -4,18 +4,19 @@
 
 #include "commands/cluster/shard_state.h"
 #include "commands/cluster/shared_state.h"
-#include "request/execute/internal_write.h"
+#include "request/internal_write.h"
 
 namespace kiwi::shard {
 namespace {
 
-Status StatusOfReply(std::string_view reply) {
-  if (!reply.starts_with('-')) return {};
-  const StatusCode code = request::IsFailedProposal(reply)  ? StatusCode::kUnavailable
-                          : reply.starts_with("-TRYAGAIN ") ? StatusCode::kBusy
-                                                            : StatusCode::kInvalidArgument;
-  reply.remove_suffix(2);
-  return {code, std::string(reply.substr(reply.find(' ') + 1))};
+// Drops the first word of an error, and maps its code to those that the callers retry.
+Status StatusOfReply(const request::WriteResult& reply) {
+  if (reply.ok()) return {};
+  StatusCode code = reply.status().code();
+  if (code == StatusCode::kNoQuorum) code = StatusCode::kUnavailable;
+  if (code == StatusCode::kAborted) code = StatusCode::kBusy;
+  const std::string_view error = reply.status().message();
+  return {code, std::string(error.substr(error.find(' ') + 1))};
 }
 
 // Returns true if another shard may be waiting for the change to be synced.
@@ -43,7 +44,7 @@ std::shared_ptr<const ShardState> Store::state() const {
 }
 
 void Store::Propose(std::vector<std::string> args, Done done, uint64_t growth) {
-  auto on_reply = [done = std::move(done)](const std::string& reply) {
+  auto on_reply = [done = std::move(done)](const request::WriteResult& reply) {
     done(StatusOfReply(reply));
   };
   if (growth == 0) {
@@ -58,12 +59,8 @@ void Store::Propose(std::vector<std::string> args, Done done, uint64_t growth) {
 void Store::ProposeFor(const Actor& actor, const std::vector<std::string>& args, Done done) {
   if (actor.user.empty()) return Propose(args, std::move(done));
   request::InternalWrite::ProposeForUser(
-      node_, args, actor.user, actor.digest, [done = std::move(done)](const std::string& reply) {
-        done(reply.empty()
-                 ? Status(StatusCode::kBusy,
-                          "nothing was changed, because this node's users are out of date")
-                 : StatusOfReply(reply));
-      });
+      node_, args, actor.user, actor.digest,
+      [done = std::move(done)](const request::WriteResult& reply) { done(StatusOfReply(reply)); });
   node_.WakeLog();
 }
 

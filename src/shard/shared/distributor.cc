@@ -13,8 +13,8 @@
 #include "commands/cluster/shared_state.h"
 #include "commands/views/shared_view.h"
 #include "protocol/reply_writer.h"
-#include "request/admission/errors.h"
-#include "request/execute/internal_write.h"
+#include "request/errors.h"
+#include "request/internal_write.h"
 
 namespace kiwi::shard {
 namespace {
@@ -170,7 +170,9 @@ void Distributor::OnChange(const std::string& request, const Bus::Reply& reply) 
   }
   request::InternalWrite::ProposeForUser(
       *local_.node, change->args, change->user, change->user_digest,
-      [this, reply](std::string text) {
+      [this, reply](const request::WriteResult& result) {
+        const bool skipped = result.status().code() == StatusCode::kAborted;
+        std::string text = skipped ? "" : request::ToResp(result);
         thread_.Wake();
         reply(Encode(SharedChangeReply{std::move(text), local_.store->users_version()}));
       });

@@ -257,10 +257,12 @@ def test_the_metrics_count_the_keys_of_all_databases(start_node):
     wait_until("they are counted", lambda: value(scrape(node.metrics_port), "kiwi_keys") == 3)
 
 
-@pytest.mark.parametrize("limit", [{"maxmemory-clients": "16mb"}, {"client-output-buffer-limit": "normal 16mb 0 0"}])
+@pytest.mark.parametrize("limit, counter", [
+    ({"maxmemory-clients": "16mb"}, "evicted_clients"),
+    ({"client-output-buffer-limit": "normal 16mb 0 0"}, "client_output_buffer_limit_disconnections")])
 @pytest.mark.parametrize("call", [("EVAL_RO", "return redis.call('GET', KEYS[1])"),
                                   ("EVAL", "redis.call('INCR', 'calls') return redis.call('GET', KEYS[1])")])
-def test_the_replies_of_scripts_in_one_commit_obey_the_limits_of_clients(start_node, limit, call):
+def test_the_replies_of_scripts_in_one_commit_obey_the_limits_of_clients(start_node, limit, counter, call):
     node = start_node(limit)
     ok(node.command("SET", "large", "x" * (4 << 20)))
     node.command(*call, 1, "missing")  # The script is known as a short one.
@@ -269,3 +271,4 @@ def test_the_replies_of_scripts_in_one_commit_obey_the_limits_of_clients(start_n
     status = pathlib.Path(f"/proc/{node.process.pid}/status").read_text()
     assert node.command("GET", "key") == b"1"
     assert int(re.search(r"VmHWM:\s*(\d+) kB", status)[1]) < 200 << 10
+    assert figure(node, counter) == 1

@@ -9,7 +9,6 @@
 #include "acl/permissions.h"
 #include "acl/rules.h"
 #include "acl/users.h"
-#include "acl/writes.h"
 #include "commands/core/command_names.h"
 #include "commands/core/redact.h"
 #include "unit/commands/fake_server.h"

@@ -10,7 +10,7 @@ namespace {
 TEST(LogModule, IsTheFolder) {
   const auto name = [](size_t module) { return kLogModules[module]; };
   EXPECT_EQ(name(LogModuleOf("/opt/kiwi/src/raft/node/node.cc")), "raft");
-  EXPECT_EQ(name(LogModuleOf("../src/request/session/session.h")), "request");
+  EXPECT_EQ(name(LogModuleOf("../src/request/session.h")), "request");
   EXPECT_EQ(name(LogModuleOf("src/net/loop.cc")), "net");
   EXPECT_EQ(name(LogModuleOf("/usr/src/kiwi/tests/a.cc")), "other");
   EXPECT_EQ(name(LogModuleOf("main.cc")), "other");

@@ -1,10 +1,9 @@
-#include "replication/stream.h"
-
 #include <gtest/gtest.h>
 
 #include <string>
 
 #include "base/random.h"
+#include "replication/feed.h"
 
 namespace kiwi::replication {
 namespace {

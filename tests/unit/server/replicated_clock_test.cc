@@ -5,8 +5,8 @@
 #include <string>
 
 #include "keyspace/keyspace.h"
-#include "request/apply/engine.h"
-#include "request/execute/internal_write.h"
+#include "request/engine.h"
+#include "request/internal_write.h"
 #include "testing/manual_clock.h"
 #include "testing/temp_dir.h"
 #include "testing/wait.h"
@@ -33,7 +33,7 @@ class ReplicatedClock : public ::testing::Test {
     ASSERT_TRUE(engine_->node().Start().ok());
   }
   std::string Write(const std::vector<std::string>& args) {
-    return request::ExecuteInternalWrite(engine_->node(), 0, args);
+    return request::ToResp(request::ExecuteInternalWrite(engine_->node(), 0, args));
   }
   bool Exists(std::string_view key) {
     keyspace::StripeSet stripes;

@@ -13,7 +13,7 @@
 #include <vector>
 
 #include "keyspace/types/string_value.h"
-#include "request/apply/engine.h"
+#include "request/engine.h"
 #include "server/admin/backup.h"
 #include "storage/fs/fault_injection_fs.h"
 #include "storage/kv/backend_files.h"

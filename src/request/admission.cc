@@ -1,0 +1,556 @@
+#include "request/admission.h"
+
+#include <algorithm>
+#include <limits>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/clock.h"
+#include "commands/core/cluster_mode.h"
+#include "commands/core/once_call.h"
+#include "request/command_kind.h"
+#include "request/errors.h"
+#include "request/session_state.h"
+#include "request/thread_state.h"
+#include "script/watch.h"
+
+namespace kiwi::request {
+
+using commands::Args;
+using commands::Command;
+using commands::CommandTable;
+using commands::kNoSlot;
+using commands::Special;
+
+// --- the state of the node ---
+
+void ClientGate::Set(Source source, const identity::Condition& condition) {
+  MutexLock lock(mu_);
+  conditions_[source] = condition;
+  if (!barred()) barred_ms_ = SystemClock().MonotonicNs() / 1'000'000;
+  state_ = std::ranges::max_element(conditions_, {}, &identity::Condition::state)->state;
+  checked_in_ = conditions_[kShard].state == identity::State::kServing;
+}
+
+identity::Condition ClientGate::condition() const {
+  MutexLock lock(mu_);
+  return *std::ranges::max_element(conditions_, {}, &identity::Condition::state);
+}
+
+// --- cluster mode ---
+
+using Wait = Placement::Wait;
+
+namespace {
+
+constexpr std::string_view kCrossSlot = "CROSSSLOT Keys in request don't hash to the same slot";
+constexpr std::string_view kClusterDown = "CLUSTERDOWN The cluster is down";
+constexpr std::string_view kSlotUnserved = "CLUSTERDOWN Hash slot not served";
+
+}  // namespace
+
+bool Redirect::Needs::Add(const Command& command, Args args) {
+  // A script that declares no keys may use any.
+  any_slot = any_slot || commands::ChangesAllSlots(command) ||
+             (command.Is(commands::kScript) && args[2] == "0");
+  return MergeSlots(command, args, &slot);
+}
+
+bool Redirect::Needs::Add(const QueuedCommands& queue) {
+  std::vector<std::string_view> args;
+  for (const QueuedCommands::Queued& queued : queue.commands()) {
+    args.assign(queued.args.begin(), queued.args.end());
+    if (!Add(*queued.command, args)) return false;
+  }
+  return true;
+}
+
+Placement Redirect::Check(const SessionState& session, const Command& command, Args args) const {
+  const bool exec = command.Is(commands::Special::kExec);
+  if (exec && (!session.in_transaction() || session.multi.queue.empty())) return {};
+  Needs needs;
+  if (!(exec ? needs.Add(session.multi.queue) : needs.Add(command, args)))
+    return {.error = std::string(kCrossSlot)};
+
+  // The shard comes first, so that one without a leader still redirects to the others.
+  Placement placement = CheckShard(session, needs);
+  if (!placement.error.empty()) return placement;
+  // Every node delivers messages to all nodes.
+  if (!command.Is(commands::kPubsub)) {
+    const bool write = exec ? session.multi.queue.has_data_write() : IsDataWrite(command);
+    Placement on_node = CheckNode(session, needs.slot, write);
+    if (!on_node.error.empty()) return on_node;
+    placement.on_replica = on_node.on_replica;
+  }
+  // A queued command does not wait now. Its EXEC waits instead, and reports any error of cluster
+  // mode.
+  if (session.multi.Queues(command)) return {};
+  if (const std::string_view error = ClusterModeError(command, args); !error.empty())
+    return {.error = std::string(error)};
+  return placement;
+}
+
+Placement Redirect::Recheck(const SessionState& session, const Command& command, Args args,
+                            const QueuedCommands* queue) const {
+  Needs needs;
+  if (!(queue != nullptr ? needs.Add(*queue) : needs.Add(command, args)))
+    return {.error = std::string(kCrossSlot)};
+  return CheckShard(session, needs);
+}
+
+Placement Redirect::CheckShard(const SessionState& session, const Needs& needs) const {
+  using keyspace::SlotState;
+  if (!slots_.sharded()) return {};
+  const auto slot = static_cast<uint16_t>(needs.slot);
+  const SlotState state = needs.slot == kNoSlot ? SlotState::kServed : slots_.of(slot);
+  if (state != SlotState::kForeign) {
+    const bool waits = state != SlotState::kServed || (needs.any_slot && slots_.handing_over());
+    return {.wait = waits ? Wait::kHandover : Wait::kNone};
+  }
+  const std::string owner = knows_shards() ? find_owner_(slot, session.uses_tls()) : "";
+  if (owner.empty()) return {.error = std::string(kSlotUnserved), .wait = Wait::kCatchUp};
+  return {.error = "MOVED " + std::to_string(slot) + " " + owner};
+}
+
+bool Redirect::Serves(raft::NodeId leader, const SessionState& session, bool write) const {
+  if (leader == node_->id()) return true;
+  const bool weak = session.consistency().level != commands::ReadLevel::kLinearizable;
+  return !write && session.record->Has(connection::ClientRecord::kReadOnly) &&
+         (leader != raft::kNoNode || weak);
+}
+
+Placement Redirect::CheckNode(const SessionState& session, int slot, bool write) const {
+  const raft::NodeId leader = node_->leader();
+  if ((slot == kNoSlot && !write) || Serves(leader, session, write))
+    return {.on_replica = leader != node_->id()};
+  if (leader == raft::kNoNode) return {.error = std::string(kClusterDown), .wait = Wait::kLeader};
+  // A write without keys, such as FLUSHALL, has no slot to redirect to.
+  if (slot == kNoSlot) return {.error = std::string(kReadOnlyError)};
+  const std::optional<raft::Member> member = node_->FindMember(leader);
+  const int port = member ? member->ClientPort(session.uses_tls()) : 0;
+  if (port == 0) return {.error = std::string(kClusterDown), .wait = Wait::kCatchUp};
+  return {.error = "MOVED " + std::to_string(slot) + " " + member->client_host + ":" +
+                   std::to_string(port)};
+}
+
+// --- users ---
+
+namespace {
+
+// Returns true if the command may reveal data or do harm, and is not needed for recovery.
+bool IsSensitive(const Command& command) {
+  if (command.Is(Special::kRecovery) || command.Is(Special::kFault)) return false;
+  const commands::Group group = command.spec->group;
+  return IsOnKeyspace(command) || command.Is(commands::kAdmin | commands::kReadsKeyspace) ||
+         group == commands::Group::kPubsub || group == commands::Group::kScripting ||
+         command.Is(Special::kTracking);
+}
+
+bool MayCarryPassword(const Command& command, Args args) {
+  constexpr size_t kHelloAuthArgs = 5;
+  return command.Is(Special::kAuth) ||
+         (command.Is(Special::kHello) && args.size() >= kHelloAuthArgs);
+}
+
+// Returns true if the session's commands need no proof that its user is current. This spares the
+// round trip where ACLs are not used, and for the acknowledgements of replicas.
+bool IsTrusted(const SessionState& session) {
+  if (session.login.provisional()) return false;
+  const acl::AclUser& user = session.user();
+  return session.follows() || (user.permissions.unrestricted() && user.name == acl::kDefaultUser);
+}
+
+std::string DeniedInExecError(const acl::Denied& denied) {
+  const std::string text =
+      "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC "
+      "call. This command is no longer allowed for the following reason: ";
+  switch (denied.kind) {
+    case acl::DeniedKind::kDatabase:
+      return text + "no permission to access database";
+    case acl::DeniedKind::kKey:
+      return text + "no permission to touch the specified keys";
+    case acl::DeniedKind::kChannel:
+      return text + "no permission to access one of the channels used as arguments";
+    default:
+      return text + "no permission to execute the command or subcommand";
+  }
+}
+
+}  // namespace
+
+void Authorizer::ConfirmLogin(Batch& batch) {
+  if (!gate_->checked_in()) return;
+  if (batch.pass.read_grant < ReadGrant::kQuorum && !node_->ReadAllowed()) return;
+  users_->NoteCaughtUp();
+  if (batch.session().login.Refresh()) batch.session().login.Confirm();
+}
+
+Step Authorizer::LogInByCertificate(Batch& batch) {
+  if (MayAwaitLeader(batch)) {
+    batch.pass.login_wait = LoginWait::kWaiting;
+    return Step::kAwaitRead;
+  }
+  ConfirmLogin(batch);  // A node that has just caught up stops presuming its users.
+  SessionState& session = batch.session();
+  for (const std::string& name : session.record->endpoint.certificate_users) {
+    acl::AclUserRef user = users_->Find(name);
+    if (user == nullptr || !user->rules.on) continue;
+    session.login.ByCertificate(std::move(user));
+    recorder_->NoteCertificateLogin(session, name, /*accepted=*/true);
+    ConfirmLogin(batch);
+    return Step::kDone;
+  }
+  recorder_->NoteCertificateLogin(session, session.record->endpoint.certificate_users.back(),
+                                  /*accepted=*/false);
+  return Step::kDone;
+}
+
+std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request) {
+  const Command& command = *request.command;
+  const bool sensitive = IsSensitive(command);
+  const bool needs_proof =
+      (sensitive || command.Is(Special::kRecovery)) && !IsTrusted(batch.session());
+  if (!needs_proof && !MayCarryPassword(command, batch.ArgsOf(request))) return std::nullopt;
+
+  if (sensitive && !CaughtUp()) {
+    if (!gate_->open()) return recorder_->Reject(batch, request, gate_->Error());
+    if (!batch.pass.reads_refused)
+      return batch.has_pending_writes() ? Step::kEndPass : Step::kAwaitRead;
+    batch.outcome.end = BatchEnd::kProvedNothing;
+    return recorder_->RejectVerbatim(
+        batch, request, node_->leader() == raft::kNoNode ? kNoLeaderError : kBehindError);
+  }
+  if (IsOnKeyspace(command) || command.Is(commands::kScript)) return std::nullopt;
+  // The guard of the pending writes covers a message that is attached to them.
+  if (command.Is(Special::kPublish) && batch.has_pending_writes()) return std::nullopt;
+  if (MayAwaitLeader(batch)) {
+    if (batch.has_pending_writes()) return Step::kEndPass;
+    batch.pass.login_wait = LoginWait::kWaiting;
+    return Step::kAwaitRead;
+  }
+  if (!sensitive || !batch.session().login.provisional()) return std::nullopt;
+  // The flag lets a change of the user close the connection until the login is confirmed.
+  batch.session().record->SetFlag(connection::ClientRecord::kUnconfirmedAccess, true);
+  // A change of users just before the flag was set has not closed this connection, so the next pass
+  // checks again.
+  if (!batch.session().login.is_current()) return Step::kEndPass;
+  return std::nullopt;
+}
+
+bool Authorizer::MayAwaitLeader(const Batch& batch) const {
+  const Pass& pass = batch.pass;
+  return pass.read_grant < ReadGrant::kQuorum && pass.login_wait == LoginWait::kNone &&
+         !pass.reads_refused && gate_->open() && node_->leader() != raft::kNoNode &&
+         !node_->ReadAllowed();
+}
+
+std::string Authorizer::CheckLogin(SessionState& session, const Command& command) {
+  if (!session.login.Refresh()) {
+    session.CloseAfterReply();
+    return std::string(kNoAuthError);
+  }
+  return session.authenticated() || command.Is(commands::kNoAuth) ? "" : std::string(kNoAuthError);
+}
+
+std::string Authorizer::CheckPermissions(SessionState& session, const Command& command, Args args,
+                                         int db, bool in_multi) {
+  const acl::AclPermissions& permissions = session.user().permissions;
+  if (const acl::Denied denied = permissions.Check(command, args, db)) {
+    // After an elided WATCH, the next pass repeats the refusal.
+    if (!session.multi.elided_watch)
+      recorder_->LogDenied(session, command, {command, args, db}, denied, in_multi);
+    return "NOPERM " + DeniedText(denied, session.user().name);
+  }
+  return in_multi ? "" : permissions.CheckOptions(command, args, db);
+}
+
+std::string Authorizer::Recheck(SessionState& session, const Command& command, Args args, int db) {
+  std::string error = CheckLogin(session, command);
+  if (!error.empty()) return error;
+  return CheckPermissions(session, command, args, db, command.Is(Special::kExec));
+}
+
+void Authorizer::RecheckQueued(const SessionState& session, QueuedCommands& queue, int db) {
+  const acl::AclPermissions& permissions = session.user().permissions;
+  for (size_t i = 0; i < queue.size(); ++i) {
+    const QueuedCommands::Queued& queued = queue.commands()[i];
+    if (!queued.refusal.empty()) continue;  // An earlier attempt of this EXEC has refused it.
+    const std::vector<std::string_view> args = queued.Args();
+    if (const acl::Denied denied = permissions.Check(*queued.command, args, db)) {
+      recorder_->LogDenied(session, *commands::CommandTable::Get().FindByName("exec"),
+                           {*queued.command, args, db}, denied,
+                           /*in_multi=*/true);
+      queue.Refuse(i, DeniedInExecError(denied));
+    } else if (std::string error = permissions.CheckOptions(*queued.command, args, db);
+               !error.empty()) {
+      queue.Refuse(i, std::move(error));
+    }
+    db = queued.Selects(keyspace_->databases()).value_or(db);
+  }
+}
+
+// --- admission ---
+
+namespace {
+
+// An EXEC that cannot run does not use the keyspace, and gets its own error.
+bool UsesKeyspace(const SessionState& session, const Request& request) {
+  return request.is_exec() ? session.multi.can_exec() : IsOnKeyspace(*request.command);
+}
+
+bool IsKnownToWrite(const SessionState& session, const Request& request) {
+  return request.is_exec() ? session.multi.can_exec() && session.multi.queue.has_data_write()
+                           : IsDataWrite(*request.command);
+}
+
+bool MayAddData(const SessionState& session, const Request& request) {
+  if (request.is_exec()) {
+    return std::ranges::any_of(session.multi.queue.commands(),
+                               [](const auto& queued) { return queued.may_add_memory(); });
+  }
+  return request.command->Is(commands::kDenyOom | commands::kScript) ||
+         request.command->Is(commands::Special::kOnce);
+}
+
+// Returns the error for an unknown command or a wrong number of arguments. A client that has not
+// logged in does not learn which commands exist.
+std::string CheckForm(const SessionState& session, const Command* command, Args args) {
+  if (command != nullptr && CommandTable::ArityOk(*command, args.size())) return {};
+  if (!session.authenticated() && (command == nullptr || !command->Is(commands::kNoAuth)))
+    return std::string(kNoAuthError);
+  return command == nullptr ? CommandTable::UnknownCommandError(args)
+                            : CommandTable::ArityError(*command);
+}
+
+// Returns the error for a command that a subscriber, a monitor or a replica may not send.
+std::string CheckListener(const SessionState& session, const Command& command) {
+  if (session.follows()) {
+    const bool uses_data = command.Is(commands::kWrite | commands::kReadOnly) ||
+                           command.Is(commands::Special::kPublish);
+    return uses_data ? "ERR Replica can't interact with the keyspace" : "";
+  }
+  if (session.resp_version() != 2 || command.Is(commands::kWhileSubscribed)) return {};
+  return "ERR Can't execute '" + command.full_name +
+         "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this "
+         "context";
+}
+
+}  // namespace
+
+void Admission::AdmitPass(Batch& batch) {
+  Submission& submission = batch.submission;
+  if (!batch.requests.on_keyspace() || submission.refused) return;
+  if (std::exchange(submission.judged, false)) {
+    // A loop's iteration is short compared with any deadline, so its start is precise enough.
+    const net::Loop* const loop = CurrentLoop();
+    const int64_t now_ns = loop != nullptr ? loop->woke_ns() : SystemClock().MonotonicNs();
+    if (now_ns - submission.since_ns > breaker_->queue_deadline_ns(batch.priority())) {
+      batch.outcome.end = BatchEnd::kQueuedTooLong;
+    }
+  }
+  submission.refused =
+      !breaker_->all_closed() && !submission.probe && breaker_->IsOpen(batch.priority());
+}
+
+std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
+  SessionState& session = batch.session();
+  const Args args = batch.ArgsOf(request);
+  const auto reject = [&](std::string_view error) {
+    return recorder_->Reject(batch, request, error);
+  };
+
+  // Check the request and its connection.
+  if (request.protocol_error) {
+    session.CloseAfterReply();
+    return reject("ERR " + std::string(args[0]));
+  }
+  if (const std::string error = CheckForm(session, request.command, args); !error.empty())
+    return reject(error);
+  const Command& command = *request.command;
+  if (const std::string error = CheckSession(batch, command, args); !error.empty())
+    return reject(error);
+
+  // Check that this is the right node.
+  if (!gate_->open() && (gate_->Refuses(command) || UsesKeyspace(session, request))) {
+    if (gate_->hopeless()) session.CloseAfterReply();
+    return reject(gate_->Error());
+  }
+  if (lacks_shard_options() && UsesKeyspace(session, request)) return reject(kNotAShardError);
+  if (redirect_ != nullptr) {
+    if (const std::optional<Step> step = Place(batch, request)) return step;
+  }
+  if (session.login.provisional() || !IsOnKeyspace(command)) {
+    if (const std::optional<Step> step = authorizer_->AwaitCurrentUsers(batch, request))
+      return step;
+  }
+
+  // Check that the node can do the work now.
+  if (batch.NeedsMemory(request) && !memory_->evictor().enabled() && memory_->Exceeded()) {
+    // The connection's earlier writes may free memory.
+    return batch.has_pending_writes() ? Step::kEndPass : reject(kOutOfMemoryError);
+  }
+  if (IsKnownToWrite(session, request)) {
+    if (const std::optional<Step> step = AdmitWrite(batch, request)) return step;
+  }
+  // The breaker's verdict on a woken client may be hours old.
+  if (batch.submission.refused && !batch.next_has_blocked() && UsesKeyspace(session, request)) {
+    breaker_->CountRefused(batch.priority());
+    return reject(Breaker::RefusalText(batch.priority()));
+  }
+  return std::nullopt;
+}
+
+// Applies the redirects of cluster mode. An election or a restart is not an outage, so the request
+// waits for its end, as a read outside cluster mode does.
+std::optional<Step> Admission::Place(Batch& batch, Request& request) {
+  const Command& command = *request.command;
+  Placement placement = redirect_->Check(batch.session(), command, batch.ArgsOf(request));
+  if (command.Is(commands::Special::kSlotMap) && MayLackSlotMap()) placement.wait = Wait::kCatchUp;
+  if (placement.wait == Wait::kLeader ||
+      (placement.wait == Wait::kCatchUp && batch.pass.read_grant < ReadGrant::kQuorum)) {
+    if (!batch.pass.reads_refused)
+      return batch.has_pending_writes() ? Step::kEndPass : Step::kAwaitRead;
+    batch.outcome.end = BatchEnd::kProvedNothing;
+  }
+  if (!placement.error.empty()) return recorder_->RejectVerbatim(batch, request, placement.error);
+  if (placement.wait == Wait::kHandover) return AwaitSlots(batch, request);
+  request.on_replica = placement.on_replica;
+  return std::nullopt;
+}
+
+// Returns true until the node has caught up for the first time since its start.
+bool Admission::MayLackSlotMap() const {
+  return gate_->open() && !node_->ReadAllowed() &&
+         !node_->FreshWithin(std::numeric_limits<int64_t>::max());
+}
+
+bool Admission::Serves(const Batch& batch) const {
+  const Command& command = *batch.requests[batch.pass.next].command;
+  return gate_->open() &&
+         (!cluster_enabled() || redirect_->Serves(batch.session(), IsDataWrite(command)));
+}
+
+Step Admission::AwaitSlots(Batch& batch, Request& request) {
+  Pass& pass = batch.pass;
+  // A blocked client goes on waiting for its keys, where its own timeout applies.
+  if (batch.next_has_blocked()) return Step::kEndPass;
+  if (pass.gave_up_on_slots())
+    return recorder_->RejectVerbatim(batch, request, commands::kSlotMovingError);
+  // The wait gets a pass of its own, which the circuit breaker does not judge. Earlier replies are
+  // sent first.
+  const bool judged = !std::exchange(pass.met_handover, true);
+  if (judged || pass.next != pass.begin || !batch.outcome.replies.empty()) return Step::kEndPass;
+  return Step::kAwaitSlots;
+}
+
+Placement Admission::RecheckSlots(const Batch& batch, const Request& request) const {
+  if (lacks_shard_options()) return {.error = std::string(kNotAShardError)};
+  if (!slots_.sharded()) return {};
+  const Placement placement =
+      redirect_->Recheck(batch.session(), *request.command, batch.ArgsOf(request),
+                         request.is_exec() ? &request.transaction->queue : nullptr);
+  if (placement.wait == Placement::Wait::kHandover && batch.pass.gave_up_on_slots())
+    return {.error = std::string(commands::kSlotMovingError)};
+  return placement;
+}
+
+std::string Admission::CheckSession(Batch& batch, const Command& command, Args args) {
+  SessionState& session = batch.session();
+  const bool unrestricted = session.login.unrestricted();
+  if (!unrestricted) {
+    if (session.login.provisional()) authorizer_->ConfirmLogin(batch);
+    if (std::string error = Authorizer::CheckLogin(session, command); !error.empty()) return error;
+  }
+  if (script::ScriptWatch::busy() && !command.Is(commands::kAllowBusy) &&
+      !batch.next_has_blocked()) {
+    return script::ScriptWatch::BusyError();
+  }
+  if (const uint64_t wanted = commands::FeatureLevelOf(command, args);
+      wanted > raft::kBaseFeatureLevel && wanted > node_->feature_level()) {
+    return "ERR '" + command.full_name + "' needs feature level " + std::to_string(wanted) +
+           ", and the cluster is at " + std::to_string(node_->feature_level()) +
+           " until all of its nodes run a version that supports it";
+  }
+  if (command.Is(commands::kProtected) && !session.MayUseProtected()) {
+    return "ERR " + (command.parent != nullptr ? command.parent->full_name : command.full_name) +
+           " command not allowed. If the enable-debug-command option is set to \"local\", you can "
+           "run it from a local connection, otherwise you need to set this option in the "
+           "configuration file, and then restart the server.";
+  }
+  if (session.listens()) {
+    if (std::string error = CheckListener(session, command); !error.empty()) return error;
+  }
+  if (session.in_transaction() && command.Is(commands::kNoMulti))
+    return "ERR Command '" + command.full_name + "' not allowed inside a transaction";
+  if (unrestricted) return {};
+  const int db = session.multi.queue.selected().value_or(session.db());
+  std::string error =
+      authorizer_->CheckPermissions(session, command, args, db, session.in_transaction());
+  if (error.empty() && command.Is(commands::Special::kExec) && session.multi.can_exec()) {
+    authorizer_->RecheckQueued(session, session.multi.queue, session.db());
+  }
+  return error;
+}
+
+std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
+  // A read that follows a write runs at that write's log position, or later.
+  if (batch.has_pending_writes()) return std::nullopt;
+  if (IsFreshEnough(batch)) {
+    // The node may have applied a change of users since Admit. The next pass then admits it again.
+    if (batch.session().login.is_current()) return std::nullopt;
+    return Step::kEndPass;
+  }
+  if (!batch.pass.reads_refused) return Step::kAwaitRead;
+
+  // No leader has confirmed this node's state in time.
+  batch.outcome.end = BatchEnd::kProvedNothing;
+  std::string_view error = node_->leader() == raft::kNoNode ? kNoLeaderError : kBehindError;
+  if (batch.session().consistency().level == commands::ReadLevel::kBounded) {
+    error = kStaleError;
+    recorder_->counters().Add(Counter::kStaleReadsRefused);
+  }
+  return recorder_->RejectVerbatim(batch, request, error);
+}
+
+// All requests of a batch arrived before it began, so one proof of freshness serves them all. A
+// weak grant is checked again, because the connection may change its consistency within the batch.
+bool Admission::IsFreshEnough(Batch& batch) const {
+  if (batch.pass.read_grant >= ReadGrant::kQuorum) return true;
+  if (node_->ReadAllowed()) {
+    batch.pass.read_grant = ReadGrant::kLease;
+    return true;
+  }
+  const commands::ReadConsistency wanted = batch.session().consistency();
+  const bool allowed = wanted.level == commands::ReadLevel::kAny ||
+                       (wanted.level == commands::ReadLevel::kBounded &&
+                        node_->FreshWithin(int64_t{wanted.max_staleness_ms} * 1'000'000));
+  if (allowed) batch.pass.read_grant = ReadGrant::kWeak;
+  return allowed;
+}
+
+std::optional<Step> Admission::AdmitWrite(Batch& batch, Request& request) {
+  const std::string_view error = WriteError(request, MayAddData(batch.session(), request));
+  if (error.empty()) return std::nullopt;
+  if (node_->storage_failed() || node_->short_of_space())
+    batch.outcome.end = BatchEnd::kProvedNothing;
+  return recorder_->Reject(batch, request, error);
+}
+
+std::string_view Admission::WriteError(const Request& request, bool adds_data) const {
+  if (node_->storage_failed()) return kStorageFailedError;
+  if (adds_data && node_->short_of_space()) return kShortOfSpaceError;
+  if (request.on_replica) return kReadOnlyError;
+  const uint8_t why = no_writes_.load(std::memory_order_relaxed);
+  if (why == 0) return {};
+  if ((why & kDisputed) != 0) return kDisputedError;
+  return (why & kReadOnly) != 0 ? kReadOnlyError : kFewReplicasError;
+}
+
+std::optional<Step> Admission::AdmitSize(Batch& batch, Request& request, size_t used_bytes) {
+  if (used_bytes + QueuedCommands::BytesOf(batch.ArgsOf(request)) <= raft::kRecordBytesMax)
+    return std::nullopt;
+  return recorder_->Reject(batch, request, kTooLargeError);
+}
+
+}  // namespace kiwi::request

@@ -1,0 +1,284 @@
+// Decides whether a request may run now on this node. The same rules hold for a plain command, a
+// transaction, a script, and the command of a blocked client that was woken.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "acl/users.h"
+#include "base/mutex.h"
+#include "commands/core/cluster_mode.h"
+#include "commands/core/command.h"
+#include "identity/view.h"
+#include "keyspace/slot_states.h"
+#include "raft/node/node.h"
+#include "request/batch.h"
+#include "request/breaker.h"
+#include "request/command_recorder.h"
+#include "request/maxmemory.h"
+
+namespace kiwi::request {
+
+// --- the state of the node ---
+//
+// The gate refuses commands while the node is not serving (identity/condition.h). As in Redis,
+// commands that need no data pass, such as INFO and RAFT.STATUS: those flagged `loading`, or
+// `stale` on a barred node. The authorizer may still refuse them.
+
+// The class is thread-safe.
+class ClientGate {
+ public:
+  // The subsystems that can close the gate.
+  enum Source : uint8_t { kIdentity, kShard, kPoison, kDivergence, kSources };
+
+  // Sets the source's condition. A default Condition means that the source no longer closes the
+  // gate.
+  void Set(Source source, const identity::Condition& condition) KIWI_EXCLUDES(mu_);
+  // Returns the most severe condition of all sources.
+  identity::Condition condition() const KIWI_EXCLUDES(mu_);
+  identity::State state() const { return state_.load(std::memory_order_relaxed); }
+  bool open() const { return state() == identity::State::kServing; }
+  bool barred() const { return state() == identity::State::kBarred; }
+  // Returns false while kShard closes the gate. The whole shard may then be an old copy that still
+  // has deleted users.
+  bool checked_in() const { return checked_in_.load(std::memory_order_relaxed); }
+  // Returns true if waiting will not help, so a client should try another node.
+  bool hopeless() const { return state() >= identity::State::kBehind; }
+
+  // Returns true if the closed gate refuses the command. Call this only if open() is false.
+  bool Refuses(const commands::Command& command) const {
+    return !command.Is(barred() ? commands::kStale : commands::kLoading);
+  }
+  // Returns the error reply for refused commands. Client libraries wait and retry after LOADING.
+  std::string Error() const { return "LOADING " + condition().ToString(); }
+  // Returns true if a connection from before the node was barred must be closed now. A grace period
+  // first lets its client receive the error. Both times are monotonic.
+  bool EndsConnection(int64_t created_ms, int64_t now_ms) const {
+    const int64_t barred_ms = barred_ms_.load(std::memory_order_relaxed);
+    return barred() && created_ms <= barred_ms && now_ms - barred_ms > kFarewellMs;
+  }
+
+ private:
+  static constexpr int64_t kFarewellMs = 3000;
+
+  std::atomic<identity::State> state_{identity::State::kServing};
+  std::atomic<bool> checked_in_{true};
+  std::atomic<int64_t> barred_ms_{0};
+  mutable Mutex mu_;
+  std::array<identity::Condition, kSources> conditions_ KIWI_GUARDED_BY(mu_);
+};
+
+// --- cluster mode ---
+//
+// Refuses or redirects commands by their keys, as Redis Cluster does, if cluster-enabled is set.
+//
+// With shards, the slot states tell whether a slot is here (keyspace/slot_states.h). The leader
+// runs the commands of all slots that are here. Other nodes run no commands with keys, except reads
+// of READONLY connections. While no leader is known, those reads run only if they need not be
+// linearizable.
+
+// Where a command runs. It may go on here if there is no error and no wait.
+struct Placement {
+  enum class Wait : uint8_t {
+    kNone,
+    kLeader,    // The error holds only if no leader appears in time.
+    kCatchUp,   // The error holds only if this node has applied all that is committed.
+    kHandover,  // A slot that the command needs is being handed over.
+  };
+
+  std::string error;
+  Wait wait = Wait::kNone;
+  bool on_replica = false;  // The command was let through as a read, so it must not write.
+};
+
+// Any thread may call the const methods.
+class Redirect {
+ public:
+  // Returns "host:port" of a node of the other shard that owns the slot, or an empty string.
+  using OwnerLookup = std::function<std::string(uint16_t slot, bool tls)>;
+
+  // Both arguments must outlive this object.
+  Redirect(const raft::Node* node, const keyspace::SlotStates* slots)
+      : node_(node), slots_(*slots) {}
+
+  // Call this before the first command, if the node can be part of a shard.
+  void SetOwnerLookup(OwnerLookup lookup) { find_owner_ = std::move(lookup); }
+  bool knows_shards() const { return find_owner_ != nullptr; }
+
+  // Decides whether the command may run or be queued on this node.
+  Placement Check(const SessionState& session, const commands::Command& command,
+                  commands::Args args) const;
+  // Returns true if this node runs commands on the keys of its shard. Takes no lock.
+  bool Serves(const SessionState& session, bool write) const {
+    return Serves(node_->leader(), session, write);
+  }
+  // Decides whether a command that has passed Check may still run in this shard. `queue` is null
+  // unless the command is EXEC.
+  Placement Recheck(const SessionState& session, const commands::Command& command,
+                    commands::Args args, const QueuedCommands* queue) const;
+
+ private:
+  // The slots that a command or a transaction needs.
+  struct Needs {
+    int slot = commands::kNoSlot;
+    bool any_slot = false;
+
+    // Both methods return false if the keys lie in several slots.
+    bool Add(const commands::Command& command, commands::Args args);
+    bool Add(const QueuedCommands& queue);
+  };
+
+  Placement CheckShard(const SessionState& session, const Needs& needs) const;
+  Placement CheckNode(const SessionState& session, int slot, bool write) const;
+  bool Serves(raft::NodeId leader, const SessionState& session, bool write) const;
+
+  const raft::Node* const node_;
+  const keyspace::SlotStates& slots_;
+  OwnerLookup find_owner_;
+};
+
+// --- users ---
+//
+// Decides whether a connection's user may run a command, although this node's users may be stale.
+//
+// Every login is provisional at first, including the implicit one as the default user, and is
+// checked again whenever users change. It is confirmed once this node has seen all changes that
+// were acknowledged before it. Until then these rules apply:
+//
+// - Commands that reveal no data always run.
+// - Until the node has caught up after its start and its shard has checked in, only the recovery
+//   commands run besides those.
+// - After that, reads and writes run. A write is guarded by its user's record (raft::Guard), and a
+//   linearizable read confirms the login first. A weak read shows only data from a log position at
+//   which the login was valid.
+// - Other commands, including the recovery commands, wait for the confirmation. They run without it
+//   if the node is cut off or far behind, so that operators can still work on it.
+//
+// The last rule also holds after the confirmation, because the user may have lost a right since.
+// Only the default user is exempt, as long as it has all permissions.
+
+// The class is thread-safe. Only the owner of a batch may pass it or its session in.
+class Authorizer {
+ public:
+  // The collaborators must outlive every call.
+  Authorizer(raft::Node* node, const keyspace::Keyspace* keyspace, acl::AclUsers* users,
+             const ClientGate* gate, CommandRecorder* recorder)
+      : node_(node), keyspace_(keyspace), users_(users), gate_(gate), recorder_(recorder) {}
+
+  // Returns true if this node's users include every acknowledged change.
+  bool UsersAreCurrent() const { return CaughtUp() && node_->ReadAllowed(); }
+  // Logs a new connection in as the first enabled user that its certificate names; without one, it
+  // stays the default user. Returns kAwaitRead if the batch must wait for current users, or else
+  // kDone.
+  Step LogInByCertificate(Batch& batch);
+  // Confirms a provisional login if that needs no wait.
+  void ConfirmLogin(Batch& batch);
+  // Applies the rules above to a request that has passed the checks below. Returns nullopt if the
+  // request may go on, or else the pass's next step.
+  std::optional<Step> AwaitCurrentUsers(Batch& batch, Request& request);
+
+  // The checks return the text of an error, or an empty string. Call CheckLogin first, because it
+  // updates the session's user.
+  static std::string CheckLogin(SessionState& session, const commands::Command& command);
+  std::string CheckPermissions(SessionState& session, const commands::Command& command,
+                               commands::Args args, int db, bool in_multi);
+  // Repeats both checks for a command that was admitted before its user changed.
+  std::string Recheck(SessionState& session, const commands::Command& command, commands::Args args,
+                      int db);
+
+  // Refuses the queued commands that the user may no longer run. As in Redis, the others still run.
+  // The transaction begins in database `db`.
+  void RecheckQueued(const SessionState& session, QueuedCommands& queue, int db);
+
+ private:
+  bool CaughtUp() const { return users_->caught_up() && gate_->checked_in(); }
+  bool MayAwaitLeader(const Batch& batch) const;
+
+  raft::Node* const node_;
+  const keyspace::Keyspace* const keyspace_;
+  acl::AclUsers* const users_;
+  const ClientGate* const gate_;
+  CommandRecorder* const recorder_;
+};
+
+// --- admission ---
+
+// Each Admit method returns nullopt if the request may go on. Otherwise it returns the pass's next
+// step: the request has been rejected, or must run again later.
+//
+// The class is thread-safe. Only the owner of a batch may pass it in.
+class Admission {
+ public:
+  // Reasons to refuse the writes of clients. They do not stop the server's own writes.
+  enum NoWrites : uint8_t { kReadOnly = 1, kFewReplicas = 2, kDisputed = 4 };
+
+  // The collaborators must outlive every call. `redirect` is null unless cluster-enabled is set.
+  Admission(raft::Node* node, Authorizer* authorizer, const ClientGate* gate,
+            const keyspace::SlotStates* slots, const Redirect* redirect, Breaker* breaker,
+            MemoryLimiter* memory, CommandRecorder* recorder)
+      : node_(node),
+        authorizer_(authorizer),
+        gate_(gate),
+        slots_(*slots),
+        redirect_(redirect),
+        breaker_(breaker),
+        memory_(memory),
+        recorder_(recorder) {}
+
+  // Checks the queue deadline and the circuit breaker when a thread takes the batch from the
+  // channel.
+  void AdmitPass(Batch& batch);
+  // Checks the request's form, its user, and the state of this node.
+  std::optional<Step> Admit(Batch& batch, Request& request);
+  // Checks that this node's data are as fresh as the connection demands.
+  std::optional<Step> AdmitRead(Batch& batch, Request& request);
+  // Checks that this node takes writes. Admit does so too, but cannot know whether a script writes.
+  std::optional<Step> AdmitWrite(Batch& batch, Request& request);
+  // Returns the error with which AdmitWrite would reject the request now, or an empty string.
+  std::string_view WriteError(const Request& request, bool adds_data = true) const;
+  // Returns false if Admit would refuse or redirect the batch's blocked command. Takes no lock.
+  bool Serves(const Batch& batch) const;
+  // Returns true if Serves holds for all batches. Takes no lock.
+  bool ServesAll() const { return gate_->open() && (!cluster_enabled() || node_->is_leader()); }
+  // Checks that the request fits into one log record after `used_bytes`, so that all nodes accept
+  // it.
+  std::optional<Step> AdmitSize(Batch& batch, Request& request, size_t used_bytes);
+  // Checks a request of a skipped pass against the current slot states.
+  Placement RecheckSlots(const Batch& batch, const Request& request) const;
+
+  uint64_t slots_version() const { return slots_.version(); }
+  // Returns true if this node has the data of a shard, but lacks the options to serve them.
+  bool lacks_shard_options() const {
+    return slots_.sharded() && (redirect_ == nullptr || !redirect_->knows_shards());
+  }
+  void RefuseWrites(NoWrites why, bool on) {
+    on ? no_writes_.fetch_or(why) : no_writes_.fetch_and(static_cast<uint8_t>(~why));
+  }
+  bool cluster_enabled() const { return redirect_ != nullptr; }
+
+ private:
+  // Returns the text of an error, or an empty string.
+  std::string CheckSession(Batch& batch, const commands::Command& command, commands::Args args);
+  std::optional<Step> Place(Batch& batch, Request& request);
+  bool MayLackSlotMap() const;
+  Step AwaitSlots(Batch& batch, Request& request);
+  bool IsFreshEnough(Batch& batch) const;
+
+  raft::Node* const node_;
+  Authorizer* const authorizer_;
+  const ClientGate* const gate_;
+  const keyspace::SlotStates& slots_;
+  const Redirect* const redirect_;
+  Breaker* const breaker_;
+  MemoryLimiter* const memory_;
+  CommandRecorder* const recorder_;
+  std::atomic<uint8_t> no_writes_{0};
+};
+
+}  // namespace kiwi::request

@@ -1,0 +1,660 @@
+#include "request/applier.h"
+
+#include <algorithm>
+
+#include "acl/users.h"
+#include "base/clock.h"
+#include "base/fields.h"
+#include "base/log.h"
+#include "base/trace.h"
+#include "commands/admin/settings.h"
+#include "commands/core/args.h"
+#include "commands/core/budget.h"
+#include "commands/core/handler_call.h"
+#include "commands/keys/once.h"
+#include "datadir/snapshot_keeper.h"
+#include "datadir/state_store.h"
+#include "keyspace/prefetch.h"
+#include "keyspace/slot_states.h"
+#include "keyspace/write_checksum.h"
+#include "pubsub/pubsub.h"
+#include "request/batch.h"
+#include "request/batch_runner.h"
+#include "request/blocking.h"
+#include "request/command_kind.h"
+#include "request/internal_write.h"
+#include "request/request_path.h"
+#include "request/session_state.h"
+#include "request/thread_state.h"
+
+namespace kiwi::request {
+
+using commands::Args;
+using commands::Command;
+using commands::CommandTable;
+using keyspace::LockMode;
+using keyspace::StripeLock;
+using protocol::ReplyWriter;
+
+namespace {
+
+constexpr char kExecName[] = "exec";
+
+Status WouldWait() { return {StatusCode::kBusy, {}}; }
+
+// Returns an error message if the write cannot run, or else an empty string. `command` is the
+// result of CommandTable::Find. A command above the cluster's feature level counts as unknown,
+// because older builds do not have it.
+std::string ValidateWrite(const Command* command, Args args, uint64_t feature_level) {
+  if (command == nullptr || !command->Is(commands::kWrite) || command->spec->handler == nullptr ||
+      command->spec->feature_level > feature_level) {
+    return CommandTable::UnknownCommandError(args);
+  }
+  return CommandTable::ArityOk(*command, args.size()) ? "" : CommandTable::ArityError(*command);
+}
+
+bool IsNumbered(raft::RecordKind kind) {
+  return kind == raft::RecordKind::kCommand || kind == raft::RecordKind::kTransaction;
+}
+
+// Returns the commands of the reader's current record.
+std::vector<Args> CallsOf(const raft::RecordReader& reader) {
+  if (reader.kind() == raft::RecordKind::kCommand) return {reader.command().args};
+  const raft::TransactionRecord& transaction = reader.transaction();
+  std::vector<Args> calls;
+  calls.reserve(transaction.command_count);
+  for (size_t i = 0; i < transaction.command_count; ++i)
+    calls.emplace_back(transaction.commands[i].args);
+  return calls;
+}
+
+}  // namespace
+
+uint64_t CountRecords(std::string_view records) {
+  uint64_t count = 0;
+  for (raft::RecordReader reader; reader.Next(&records);) count += IsNumbered(reader.kind());
+  return count;
+}
+
+bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records,
+                uint64_t slots_version) {
+  const uint64_t user_digest = acl::UserDigest(records, guard.user);
+  return guard.digest == GuardDigest(user_digest, slots_version) ||
+         guard.digest == GuardDigest(user_digest, 0);
+}
+
+Applier::Applier(keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpointer,
+                 datadir::SnapshotKeeper* snapshots, const raft::EntryTime& clock)
+    : keyspace_(keyspace), checkpointer_(checkpointer), snapshots_(snapshots), clock_(clock) {
+  RefreshBans();
+}
+
+Applier::~Applier() = default;
+
+void Applier::Connect(RequestPath* path, OnVoid on_void) {
+  path_ = path;
+  runner_ = std::make_unique<BatchRunner>(path);
+  on_void_ = std::move(on_void);
+}
+
+Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const> local,
+                      MayBlock may_block) {
+  may_block_ = may_block;
+  std::string_view records = entry.bytes();
+  raft::Envelope envelope;
+  KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&records, &envelope));
+  if (progress_.index != entry.index) {
+    if (envelope.time != raft::EntryTime()) AdvanceClock(envelope.time);
+    if (path_ != nullptr) path_->pubsub.OnEntryBegun(entry.index);
+    progress_ = {.index = entry.index,
+                 .position = {.access = {.now_ms = clock_.now_ms,
+                                         .unix_offset_ms = clock_.unix_offset_ms,
+                                         .log_index = entry.index},
+                              .seed = envelope.seed,
+                              .feature_level = envelope.feature_level}};
+    RefreshBans();
+    if (planting_.load(std::memory_order_relaxed)) [[unlikely]]
+      WritePlantedKey();
+  }
+  watch_.BeginEntry(entry.index, entry.term);
+  const Status status = ApplyRecords(records, local);
+  watch_.EndEntry();
+  if (status.code() != StatusCode::kBusy) {
+    progress_.index = 0;
+    RefreshBans();
+    keyspace_->checksum().EndEntry(entry.index, entry.term);
+  }
+  ServeBlocked(nullptr);
+  keyspace_->TellEntryApplied();
+  if (progress_.index == 0 && path_ != nullptr) path_->pubsub.OnEntryApplied(entry.index);
+  if (CurrentLoop() == nullptr)
+    connection::PushQueue::Wake();  // A net loop does this at the end of its iteration.
+  return status;
+}
+
+// If the thread may not block, a later entry tries again.
+void Applier::WritePlantedKey() {
+  const std::string value = std::to_string(node_id_);
+  const std::string_view args[] = {"set", "planted-divergence", value};
+  ApplyPosition position = progress_.position;
+  discarded_replies_.clear();
+  ReplyWriter reply(&discarded_replies_, 2);
+  if (!RunWrite(position, *CommandTable::Get().Find(args), args, 0, reply, &unread_)) return;
+  EndRecord(nullptr);
+  planting_ = false;
+}
+
+// The clock never goes back: an entry with an earlier time stamp than its predecessor uses the
+// later one.
+void Applier::AdvanceClock(const raft::EntryTime& time) {
+  clock_ = {.now_ms = std::max(clock_.now_ms, time.now_ms), .unix_offset_ms = time.unix_offset_ms};
+}
+
+Status Applier::ApplyRecords(std::string_view records, std::span<raft::Proposal* const> local) {
+  ApplyPosition& position = progress_.position;
+  if (local.empty()) return Replay(position, records);
+  for (; progress_.proposals < local.size(); ++progress_.proposals) {
+    raft::Proposal* const proposal = local[progress_.proposals];
+    if (proposal->remote()) {
+      KIWI_RETURN_IF_ERROR(Replay(position, proposal->records()));
+      proposal->Release();
+    } else if (!ApplyOwn(position, proposal)) {
+      return WouldWait();
+    }
+    progress_.replayed = 0;
+  }
+  return {};
+}
+
+// A proposal of this node is either a client's Batch or an InternalWrite.
+bool Applier::ApplyOwn(ApplyPosition& position, raft::Proposal* proposal) {
+  if (path_ != nullptr) path_->pubsub.SetOwnRecords(true);
+  const bool applied = proposal->has_client()
+                           ? ApplyBatch(position, *static_cast<Batch*>(proposal))
+                           : ApplyInternal(position, *static_cast<InternalWrite*>(proposal));
+  if (path_ != nullptr) path_->pubsub.SetOwnRecords(false);
+  return applied;
+}
+
+bool Applier::ApplyInternal(ApplyPosition& position, InternalWrite& write) {
+  if (const std::optional<raft::Guard> guard = write.guard();
+      guard && !GuardHolds(*guard, records(), /*slots_version=*/0)) {
+    ++position.ordinal;
+    write.Skipped(acl::UserDigest(records(), guard->user));
+    return true;
+  }
+  const std::vector<std::string_view> args(write.args().begin(), write.args().end());
+  const Command* const command = CommandTable::Get().Find(args);
+  KIWI_CHECK(command != nullptr, "an internal write that the table does not know");
+  std::string text;
+  ReplyWriter reply(&text, 2);
+  if (!RunWrite(position, *command, args, static_cast<uint64_t>(write.db()), reply, nullptr))
+    return false;
+  EndRecord(nullptr);
+  write.Applied(std::move(text), position.access.log_index);
+  return true;
+}
+
+Status Applier::Replay(ApplyPosition& position, std::string_view all) {
+  reader_ = {};
+  std::string_view records = all.substr(progress_.replayed);
+  size_t not_prefetched = records.size();
+  for (;; progress_.replayed = all.size() - records.size()) {
+    if (records.size() <= not_prefetched) not_prefetched = PrefetchRecords(records);
+    const std::string_view rest = records;
+    if (!reader_.Next(&records)) return reader_.status();
+    if (reader_.kind() == raft::RecordKind::kGuard) {
+      const raft::Guard& guard = reader_.guard();
+      if (GuardHolds(guard, keyspace_->records(), keyspace_->slots().version())) continue;
+      position.ordinal += CountRecords(records.substr(0, guard.length));
+      records.remove_prefix(guard.length);
+      continue;
+    }
+    if (reader_.kind() == raft::RecordKind::kOrigin) {
+      const raft::Origin& origin = reader_.origin();
+      // A forwarded proposal can be taken only once, so applying it must not stop halfway.
+      if (origin.node == node_id_ && may_block_ == MayBlock::kNo) return WouldWait();
+      raft::Proposal* const ours =
+          origin.node == node_id_ ? forwarded_->TakeForwarded(origin.incarnation, origin.sequence)
+                                  : nullptr;
+      if (ours == nullptr) continue;  // The records are replayed like any others.
+      records.remove_prefix(origin.length);
+      ApplyOwn(position, ours);
+      continue;
+    }
+    KIWI_RETURN_IF_ERROR(ReplayRecord(position, rest.substr(0, rest.size() - records.size())));
+    EndRecord(nullptr);
+  }
+}
+
+Status Applier::ReplayRecord(ApplyPosition& position, std::string_view bytes) {
+  const raft::RecordPosition here{.index = progress_.index, .record = position.ordinal};
+  if (here.index == stop_.index && here >= stop_) [[unlikely]] {
+    ++position.ordinal;
+    return {};
+  }
+  if (voided_.contains(here)) [[unlikely]]
+    return SkipVoided(position, bytes);
+  if (reader_.kind() == raft::RecordKind::kTransaction)
+    return ReplayTransaction(position, reader_.transaction());
+  const raft::CommandRecord& record = reader_.command();
+  const Command* const command = FindWrite(record);
+  if (command == nullptr) {
+    ++position.ordinal;
+    return {};
+  }
+  ReplyWriter reply = DiscardedReply();
+  return RunWrite(position, *command, record.args, record.db, reply, &unread_) ? Status()
+                                                                               : WouldWait();
+}
+
+// Restarts the checksum, because later entries may carry the checksum of a node that did finish the
+// record.
+Status Applier::SkipVoided(ApplyPosition& position, std::string_view bytes) {
+  const raft::RecordPosition here{.index = progress_.index, .record = position.ordinal};
+  const std::vector<Args> calls = CallsOf(reader_);
+  {
+    const StripeLock lock(*keyspace_, keyspace::StripeSet::All(), LockMode::kExclusive, may_block_);
+    if (!lock.held()) return WouldWait();
+    commands::Bans bans(records().Find(commands::kBansRecord));
+    bans.Add(here.ToString(), calls);
+    keyspace_->records().Set(commands::kBansRecord, Encode(bans));
+    keyspace_->checksum().Restart(here.index);
+  }
+  RefreshBans();
+  voided_.erase(here);
+  ++position.ordinal;
+  const std::string name = commands::NameOfRecord(calls);
+  KIWI_LOG(kError, "skipped a voided record, and banned its call position={} command={}",
+           here.ToString(), name);
+  if (on_void_) on_void_(here, name, bytes);
+  return {};
+}
+
+raft::RecordSummary Applier::Summarize(const raft::Entry& entry, uint64_t record) const {
+  std::string_view in = entry.bytes();
+  raft::Envelope envelope;
+  if (!raft::ReadEnvelope(&in, &envelope).ok()) in = {};
+  for (raft::RecordReader reader; reader.Next(&in);) {
+    if (!IsNumbered(reader.kind()) || record-- != 0) continue;
+    const std::vector<Args> calls = CallsOf(reader);
+    const Command* const command = reader.kind() == raft::RecordKind::kCommand
+                                       ? CommandTable::Get().Find(commands::InnerArgs(calls[0]))
+                                       : nullptr;
+    return {.command = commands::NameOfRecord(calls),
+            .internal = command != nullptr && command->Is(commands::kInternal) &&
+                        !command->Is(commands::kScript)};
+  }
+  return {.command = "unknown", .internal = true};
+}
+
+// All nodes call this at the same points of the log, so they refuse the same calls.
+void Applier::RefreshBans() {
+  keyspace::Records::Text text = records().Find(commands::kBansRecord);
+  if (text == bans_text_) [[likely]]
+    return;
+  bans_ = commands::Bans(text);
+  bans_text_ = text;
+  MutexLock lock(bans_mu_);
+  published_bans_ = std::move(text);
+}
+
+commands::Bans Applier::bans() const {
+  MutexLock lock(bans_mu_);
+  return commands::Bans(published_bans_);
+}
+
+std::string Applier::RefuseBanned(const Request& exec) const {
+  if (bans_.empty() || !exec.transaction->queue.has_write()) [[likely]]
+    return {};
+  std::string record;
+  exec.transaction->AppendRecord(&record);
+  std::string_view in = record;
+  raft::RecordReader reader;
+  KIWI_CHECK(reader.Next(&in), "a transaction does not decode");
+  return bans_.Refusal(CallsOf(reader));
+}
+
+ReplyWriter Applier::DiscardedReply() {
+  discarded_replies_.clear();
+  ReplyWriter reply(&discarded_replies_, 2);
+  reply.set_limit(kMaxBytesAtOnce);
+  return reply;
+}
+
+// Prefetches the keys of the first records. Returns the size of the remaining records in bytes.
+size_t Applier::PrefetchRecords(std::string_view records) {
+  keyspace::Prefetch prefetch(*keyspace_);
+  while (!prefetch.full() && ahead_.Next(&records)) {
+    const raft::CommandRecord& record = ahead_.command();
+    // Nearly all writes have their first key in args[1]. Prefetching a non-key is harmless.
+    if (ahead_.kind() != raft::RecordKind::kCommand || record.args.size() < 2) continue;
+    if (commands::HasDatabase(*keyspace_, record.db))
+      prefetch.Add(static_cast<int>(record.db), record.args[1]);
+  }
+  prefetch.Run();
+  return records.size();
+}
+
+Status Applier::ReplayTransaction(ApplyPosition& position, const raft::TransactionRecord& record) {
+  keyspace::StripeSet stripes;
+  std::vector<const Command*> resolved;
+  for (size_t i = 0; i < record.command_count; ++i) {
+    resolved.push_back(FindWrite(record.commands[i]));
+    if (resolved.back() == nullptr) continue;
+    stripes.Merge(CommandTable::Stripes(*resolved.back(), record.commands[i].args));
+  }
+  for (const raft::WatchedKey& watch : record.watches) stripes.AddKey(watch.key);
+  if (MustLeave()) return WouldWait();
+  const StripeLock lock(*keyspace_, stripes, LockMode::kExclusive, may_block_);
+  if (!lock.held()) return WouldWait();
+  // The transaction uses up an ordinal even if it aborts.
+  const uint64_t ordinal = position.ordinal++;
+  const uint64_t seed = CommandSeed(position.seed, ordinal);
+  if (!bans_.empty() && !bans_.Refusal(CallsOf(reader_)).empty()) return {};
+  watch_.BeginRecord(ordinal, kExecName);
+  RunTransaction(record, resolved, position.access, seed);
+  watch_.EndRecord();
+  return {};
+}
+
+void Applier::RunTransaction(const raft::TransactionRecord& record,
+                             std::span<const Command* const> resolved,
+                             const keyspace::AccessContext& access, uint64_t seed) {
+  for (const raft::WatchedKey& watch : record.watches) {
+    if (WatchedKeyChanged(*keyspace_, access, watch)) return;
+  }
+  commands::TransactionEstimate estimate(*keyspace_, access);
+  for (size_t i = 0; i < resolved.size(); ++i) {
+    const raft::CommandRecord& write = record.commands[i];
+    if (resolved[i] == nullptr) continue;
+    if (!estimate.Add(*resolved[i], write.args, static_cast<int64_t>(write.db))) return;
+  }
+  commands::Budget budget(*keyspace_);
+  for (size_t i = 0; i < resolved.size(); ++i) {
+    if (resolved[i] == nullptr) continue;
+    ReplyWriter reply = DiscardedReply();
+    CallHandler(*keyspace_, *resolved[i],
+                {.args = record.commands[i].args,
+                 .db = static_cast<int64_t>(record.commands[i].db),
+                 .access = access,
+                 .seed = CommandSeed(seed, i),
+                 .deferred = &unread_,
+                 .budget = &budget},
+                reply);
+  }
+}
+
+// Returns the same result on all nodes, even if their builds differ.
+const Command* Applier::FindWrite(const raft::CommandRecord& record) const {
+  const Command* const command = CommandTable::Get().Find(record.args);
+  const std::string why = ValidateWrite(command, record.args, progress_.position.feature_level);
+  if (why.empty()) return command;
+  KIWI_LOG(kWarn, "command in the log has no effect index={} error=\"{}\"", progress_.index, why);
+  return nullptr;
+}
+
+bool Applier::ReserveMemory(uint64_t bytes) {
+  // The forwarding node has already evicted keys for the write, but this node may not have applied
+  // the evictions yet.
+  const uint64_t limit = path_->memory.evictor().enabled() ? 0 : path_->memory.limit_bytes();
+  return path_->memory.budget().Take(limit, bytes);
+}
+
+void Applier::ReleaseMemory(uint64_t bytes) { path_->memory.budget().Return(bytes); }
+
+Status Applier::CheckForwarded(const raft::RecordReader& record, uint64_t feature_level) const {
+  const auto check = [&](const raft::CommandRecord& c, uint32_t excluded) -> Status {
+    const Command* const command = CommandTable::Get().Find(c.args);
+    std::string why = ValidateWrite(command, c.args, feature_level);
+    if (why.empty() && command->Is(excluded) && !command->Is(commands::kScript) &&
+        !command->Is(commands::Special::kPublish) && command->full_name != commands::kConfigCommand)
+      why = "ERR Command not allowed inside a transaction";
+    if (why.empty() && !commands::HasDatabase(*keyspace_, c.db)) why = commands::kDbOutOfRange;
+    return why.empty() ? Status() : Status(StatusCode::kInvalidArgument, std::move(why));
+  };
+  if (record.kind() == raft::RecordKind::kCommand) return check(record.command(), 0);
+  const raft::TransactionRecord& transaction = record.transaction();
+  for (const raft::WatchedKey& watch : transaction.watches) {
+    if (!commands::HasDatabase(*keyspace_, watch.db)) {
+      return {StatusCode::kInvalidArgument, std::string(commands::kDbOutOfRange)};
+    }
+  }
+  for (size_t i = 0; i < transaction.command_count; ++i) {
+    KIWI_RETURN_IF_ERROR(check(transaction.commands[i], commands::kNoMulti | commands::kInternal));
+  }
+  return {};
+}
+
+bool Applier::RunWrite(ApplyPosition& position, const Command& command, Args args,
+                       uint64_t db_index, ReplyWriter& reply, commands::DeferredReply* deferred,
+                       uint64_t client_id) {
+  if (MustLeave()) return false;
+  const StripeLock lock(*keyspace_, CommandTable::Stripes(command, args), LockMode::kExclusive,
+                        may_block_);
+  if (!lock.held()) return false;
+  const uint64_t ordinal = position.ordinal++;
+  const auto run = [&](Args call) {
+    CallHandler(*keyspace_, command,
+                {.args = call,
+                 .db = static_cast<int64_t>(db_index),
+                 .access = position.access,
+                 .seed = CommandSeed(position.seed, ordinal),
+                 .client_id = client_id,
+                 .deferred = deferred},
+                reply);
+  };
+  const std::string refusal = bans_.empty() ? std::string() : bans_.Refusal({&args, 1});
+  watch_.BeginRecord(ordinal, command.full_name.c_str());
+  if (refusal.empty()) [[likely]] {
+    run(args);
+  } else if (args[0] == commands::kLoggedOnce) {
+    run(commands::RefusedOnceArgs(args, refusal));  // An earlier attempt may have left a receipt.
+  } else {
+    reply.Error(refusal);
+  }
+  watch_.EndRecord();
+  return true;
+}
+
+bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
+  const TraceScope trace(batch.trace_id);
+  if (PassTimes& times = batch.outcome.times; times.sampled && times.log.committed == 0)
+    times.log.committed = Ticks::Now();  // A forwarded write has no local commit time.
+  SessionState& session = batch.session();
+  Pass& pass = batch.pass;
+  const std::string& user = session.user().name;
+  const raft::Guard guard{.user = user,
+                          .digest = GuardDigest(pass.user_digest, pass.slots_version)};
+  if (!GuardHolds(guard, records(), keyspace_->slots().version())) [[unlikely]] {
+    position.ordinal += CountRecords(batch.records());
+    runner_->OnSkipped(batch, acl::UserDigest(records(), user));
+    return true;
+  }
+  if (session.login.provisional() && session.login.Refresh()) session.login.Confirm();
+  session.NoteWrite(position.access.log_index);
+  pass.timer.Restart();
+  size_t prefetched = pass.applied;
+  for (; pass.applied < pass.next; ++pass.applied) {
+    if (pass.applied == prefetched) prefetched = PrefetchRequests(batch, pass.applied);
+    if (!ApplyRequest(position, batch, batch.requests[pass.applied])) return false;
+    // A command that blocks again has no reply to hold back for the woken clients.
+    EndRecord(pass.found_nothing ? nullptr : &batch);
+  }
+  if (!RemoveKeys(position, batch)) return false;
+  runner_->OnApplied(batch);
+  return true;
+}
+
+void Applier::EndRecord(Batch* cause) {
+  keyspace_->TellRecordApplied();
+  ServeBlocked(cause);
+}
+
+void Applier::ServeBlocked(Batch* cause) {
+  if (path_ == nullptr || !path_->blocked.woken()) [[likely]]
+    return;
+  for (Batch* const woken : path_->blocked.TakeServable()) runner_->RunWoken(*woken, cause);
+}
+
+// Prefetches the keys of requests from `first` on. Returns the first request that it left out.
+size_t Applier::PrefetchRequests(const Batch& batch, size_t first) {
+  // Prefetching does not speed up a single lookup, unless a script has to start first.
+  const Request& head = batch.requests[first];
+  const bool is_script = head.state == RequestState::kWrite && head.command->Is(commands::kScript);
+  if (batch.pass.next - first == 1 && !is_script) return batch.pass.next;
+  keyspace::Prefetch prefetch(*keyspace_);
+  size_t i = first;
+  for (; i < batch.pass.next && !prefetch.full(); ++i) {
+    const Request& request = batch.requests[i];
+    if (request.state != RequestState::kWrite && request.state != RequestState::kRead) continue;
+    if (batch.IsUploaded(i)) continue;  // Its element may take long to hash.
+    const Args args = batch.ArgsOf(request);
+    size_t key = static_cast<size_t>(request.command->spec->keys.first);
+    if (request.command->Is(commands::kScript) && args.size() > 3 && args[2] != "0") key = 3;
+    if (key > 0) prefetch.Add(request.db, args[key], ElementHint(*request.command, args));
+  }
+  prefetch.Run();
+  return i;
+}
+
+bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& request) {
+  SessionState& session = batch.session();
+  std::string& replies = batch.outcome.replies;
+  const size_t begin = replies.size();
+  const size_t parts = batch.outcome.deferred.parts();
+  ReplyWriter reply(&replies, request.resp_version);
+  switch (request.state) {
+    case RequestState::kAnswered:
+      batch.AppendEarlyReply(request);
+      return true;
+    case RequestState::kWrite:
+      if (!ApplyWrite(position, batch, request, reply)) return false;
+      break;
+    case RequestState::kRead:
+      if (session.exceeded_limit() != ClientLimit::kNone && request.command->Is(commands::kScript))
+        return true;
+      if (!ApplyRead(position, batch, request, reply)) return false;
+      break;
+    case RequestState::kExec:
+      if (!ApplyExec(position, batch, request, reply)) return false;
+      break;
+    case RequestState::kWaiting:
+      KIWI_CHECK(false, "a request of the pass was not executed");
+  }
+  // A script's reply can have any size. The remaining requests still run, because the other nodes
+  // apply the writes.
+  if (replies.size() > kFastBytes) [[unlikely]]
+    session.CheckReplyBytes(replies.size());
+  if (request.suppressed || batch.pass.found_nothing ||
+      session.exceeded_limit() != ClientLimit::kNone) {
+    batch.outcome.deferred.TakeBack(parts);
+    replies.resize(begin);
+  }
+  return true;
+}
+
+bool Applier::ApplyWrite(ApplyPosition& position, Batch& batch, const Request& request,
+                         ReplyWriter& reply) {
+  // This node applies the logged form, as the other nodes do, but reports what the client sent.
+  const Args args = batch.LoggedArgsOf(request);
+  const Command& command =
+      request.logged_args.empty() ? *request.command : *CommandTable::Get().Find(args);
+  const size_t begin = reply.buffer().size();
+  CommandRecorder::Scope scope(&path_->recorder, batch, Call::Of(batch, request), reply.buffer());
+  if (!RunWrite(position, command, args, request.db, reply, &batch.outcome.deferred,
+                batch.session().id()))
+    return false;
+  const bool waits_again =
+      batch.wait.request == batch.pass.applied &&
+      path_->blocking.FinishAttempt(batch, std::string_view(reply.buffer()).substr(begin));
+  if (!waits_again) scope.Finish(position.access.log_index);
+  return true;
+}
+
+bool Applier::ApplyRead(const ApplyPosition& position, Batch& batch, const Request& request,
+                        ReplyWriter& reply) {
+  const Call call = Call::Of(batch, request);
+  // The value was small when the read was attached, but another client may have replaced it.
+  if (may_block_ == MayBlock::kNo && !IsFast(call.command, call.args) &&
+      !NamesSmallValues(*keyspace_, call.command, call.args, call.db, position.access)) {
+    return false;
+  }
+  const StripeLock lock(*keyspace_, CommandTable::Stripes(call.command, call.args),
+                        LockMode::kShared, may_block_);
+  if (!lock.held()) return false;
+  const HoldingStripes holding;
+  if (call.command.Is(commands::kScript)) {
+    path_->scripts.RunInPlace(batch, request, call, position.access, reply);
+  } else {
+    path_->reads.Run(batch, call, position.access, &batch.outcome.deferred, reply);
+  }
+  return true;
+}
+
+bool Applier::ApplyExec(ApplyPosition& position, Batch& batch, const Request& request,
+                        ReplyWriter& reply) {
+  if (MustLeave()) return false;
+  const bool writes = request.transaction->queue.has_write();
+  const StripeLock lock(*keyspace_, request.transaction->Stripes(),
+                        writes ? LockMode::kExclusive : LockMode::kShared, may_block_);
+  if (!lock.held()) return false;
+  const std::string refusal = RefuseBanned(request);
+  if (writes) watch_.BeginRecord(position.ordinal, kExecName);
+  path_->transactions.Run(batch, request, position.access,
+                          CommandSeed(position.seed, position.ordinal), reply, refusal);
+  watch_.EndRecord();
+  // A transaction without writes has no record, so the other nodes do not count it.
+  if (writes) ++position.ordinal;
+  return true;
+}
+
+// Applies the removals at the end of a pass, which the next request waits for (Batch::RemoveFirst).
+bool Applier::RemoveKeys(ApplyPosition& position, Batch& batch) {
+  Pass& pass = batch.pass;
+  std::array<std::string_view, 2> storage;
+  for (; pass.applied - pass.next < pass.removals.size(); ++pass.applied) {
+    const Removal& removal = pass.removals[pass.applied - pass.next];
+    const Args args = removal.Args(&storage);
+    const Command* const command = CommandTable::Get().Find(args);
+    ReplyWriter reply = DiscardedReply();
+    if (!RunWrite(position, *command, args, static_cast<uint64_t>(removal.db), reply, &unread_)) {
+      return false;
+    }
+    keyspace_->TellRecordApplied();
+  }
+  return true;
+}
+
+bool Applier::BeginCheckpoint(const raft::SnapshotMeta& meta, MayBlock may_block) {
+  const StripeLock lock(*keyspace_, keyspace::StripeSet::All(), LockMode::kExclusive, may_block);
+  if (!lock.held()) return false;
+  checkpointer_->Begin(
+      {.applied_index = meta.index, .host = datadir::EncodeCheckpointHost({meta, clock_})});
+  return true;
+}
+
+Status Applier::RunCheckpoint(const raft::CheckpointPace& pace) { return checkpointer_->Run(pace); }
+
+Result<std::unique_ptr<raft::SnapshotReader>> Applier::OpenSnapshot(size_t chunk_bytes) {
+  if (snapshots_->disputed()) {
+    return Status(StatusCode::kUnavailable, "no majority confirms the data of this node");
+  }
+  return snapshots_->OpenSnapshot(chunk_bytes);
+}
+
+Result<std::unique_ptr<raft::SnapshotStage>> Applier::StageSnapshot() {
+  return snapshots_->StageSnapshot();
+}
+
+Status Applier::InstallSnapshot(raft::SnapshotStage& stage) {
+  KIWI_RETURN_IF_ERROR(snapshots_->InstallSnapshot(stage));
+  AdvanceClock(stage.clock());
+  RefreshBans();
+  ServeBlocked(nullptr);
+  keyspace_->TellEntryApplied();
+  connection::PushQueue::Wake();
+  return {};
+}
+
+}  // namespace kiwi::request

@@ -1,0 +1,203 @@
+// The applier is the only writer of the keyspace. On every node it applies committed entries in log
+// order. It also starts and runs checkpoints. Any thread may apply entries while it holds the
+// node's apply lock.
+//
+// An entry is applied in one of two ways, which must have the same effect. Records of other nodes,
+// and all records after a restart, are decoded and replayed, and their replies are discarded. A
+// proposal of this node still holds its parsed arguments, so the applier runs those instead, along
+// with the reads attached to them, and writes the replies into the batch.
+//
+// A net loop must not wait for a stripe or a checkpoint. If it would have to, Apply returns kBusy
+// in the middle of the entry, and a thread that may block resumes from the saved Progress.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <set>
+#include <span>
+#include <string>
+#include <string_view>
+
+#include "commands/admin/bans.h"
+#include "commands/core/command.h"
+#include "commands/core/deferred_reply.h"
+#include "keyspace/checkpoint.h"
+#include "keyspace/keyspace.h"
+#include "keyspace/uploads.h"
+#include "raft/node/entry_codec.h"
+#include "raft/node/forwarding.h"
+#include "raft/node/state_machine.h"
+#include "request/apply_watch.h"
+
+namespace kiwi::datadir {
+class SnapshotKeeper;
+}
+
+namespace kiwi::request {
+
+class Batch;
+class BatchRunner;
+class InternalWrite;
+struct Request;
+struct RequestPath;
+
+// Returns true if the guarded records take effect: the guard's user has not changed, and neither
+// have the slot states, if the guard demands a version. `slots_version` is their current version.
+bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records, uint64_t slots_version);
+
+// Returns the number of commands and transactions.
+uint64_t CountRecords(std::string_view records);
+
+class Applier final : public raft::StateMachine {
+ public:
+  // The pointers must outlive the applier. `clock` is the replicated time of the last entry that
+  // the keyspace contains.
+  Applier(keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpointer,
+          datadir::SnapshotKeeper* snapshots, const raft::EntryTime& clock);
+  ~Applier() override;
+
+  // Receives the name and the bytes of each voided record that is skipped. It may block.
+  using OnVoid =
+      std::function<void(raft::RecordPosition, std::string_view name, std::string_view bytes)>;
+  // A node that serves clients calls this before it starts. `path` needs the Raft node, so it is
+  // created after the applier. It must outlive every call.
+  void Connect(RequestPath* path, OnVoid on_void);
+  // Call this before the node starts. `forwarded` holds the proposals of this node's clients that
+  // another node appends to the log.
+  void SetForwarded(raft::NodeId self, raft::ForwardedProposals* forwarded) {
+    node_id_ = self;
+    forwarded_ = forwarded;
+  }
+  // Skips the record at `position` and the rest of its entry. Only an offline replay may use this,
+  // because a node would diverge from its peers.
+  void StopAt(raft::RecordPosition position) { stop_ = position; }
+  // Returns the bans as of the last applied entry. Any thread may call this, and it never waits for
+  // the applier.
+  commands::Bans bans() const KIWI_EXCLUDES(bans_mu_);
+  ApplyWatch& watch() { return watch_; }
+  // Returns the time of the last applied entry. Only the applying thread may call this.
+  const raft::EntryTime& clock() const { return clock_; }
+
+  Status Apply(const raft::Entry& entry, std::span<raft::Proposal* const> local,
+               MayBlock may_block) override;
+  Status StoreMark(const raft::MarkRule& rule) override { return watch_.Store(rule); }
+  raft::RecordSummary Summarize(const raft::Entry& entry, uint64_t record) const override;
+  void Void(raft::RecordPosition position) override { voided_.insert(position); }
+  bool BeginCheckpoint(const raft::SnapshotMeta& meta, MayBlock may_block) override;
+  Status RunCheckpoint(const raft::CheckpointPace& pace) override;
+  uint64_t StateBytes() const override { return keyspace_->memory_bytes(); }
+  bool Receiving() const override { return keyspace_->uploads().any(); }
+  void CancelCheckpoint() override { checkpointer_->Cancel(); }
+  Result<std::unique_ptr<raft::SnapshotReader>> OpenSnapshot(size_t chunk_bytes) override;
+  Result<std::unique_ptr<raft::SnapshotStage>> StageSnapshot() override;
+  Status InstallSnapshot(raft::SnapshotStage& stage) override;
+  Status CheckForwarded(const raft::RecordReader& record, uint64_t feature_level) const override;
+  bool ReserveMemory(uint64_t bytes) override;
+  void ReleaseMemory(uint64_t bytes) override;
+
+  // For tests: makes only this node write a key while it applies one of the next entries. Any
+  // thread may call this.
+  void PlantDivergence() { planting_ = true; }
+
+ private:
+  // The entry that is being applied, and the position within it.
+  struct ApplyPosition {
+    keyspace::AccessContext access;
+    uint64_t seed = 0;
+    // The number of the entry's next command or transaction, which gives each its own seed. Records
+    // without an effect count too, so this equals raft::RecordPosition::record.
+    uint64_t ordinal = 0;
+    uint64_t feature_level = raft::kBaseFeatureLevel;
+  };
+
+  // The progress within the current entry, so that Apply can resume after it had to stop.
+  struct Progress {
+    raft::LogIndex index = 0;  // 0 between entries.
+    ApplyPosition position;
+    size_t proposals = 0;  // Local proposals that are completely applied.
+    size_t replayed = 0;   // Bytes already replayed from the current records.
+  };
+
+  void WritePlantedKey();
+  void AdvanceClock(const raft::EntryTime& time);
+  Status ApplyRecords(std::string_view records, std::span<raft::Proposal* const> local);
+  // Applies a proposal of this node. Returns false if the thread would have to block and must not.
+  bool ApplyOwn(ApplyPosition& position, raft::Proposal* proposal);
+  bool ApplyInternal(ApplyPosition& position, InternalWrite& write);
+  // Runs one write under the exclusive locks of its keys. Returns false, without any effect, if the
+  // thread would have to block and must not. `deferred` receives the large parts of the reply. If
+  // it is null, the whole reply is written at once.
+  bool RunWrite(ApplyPosition& position, const commands::Command& command, commands::Args args,
+                uint64_t db, protocol::ReplyWriter& reply, commands::DeferredReply* deferred,
+                uint64_t client_id = 0);
+  bool ApplyBatch(ApplyPosition& position, Batch& batch);
+  // Call this after each record, which is one command, transaction or script. `cause` is the
+  // record's batch, or null.
+  void EndRecord(Batch* cause);
+  const keyspace::Records& records() const { return keyspace_->records(); }
+  // Decodes and applies records. Returns kBusy if the thread would have to block and must not.
+  Status Replay(ApplyPosition& position, std::string_view records);
+  // Applies reader_'s current command or transaction, whose encoding is `bytes`.
+  Status ReplayRecord(ApplyPosition& position, std::string_view bytes);
+  Status SkipVoided(ApplyPosition& position, std::string_view bytes);
+  void RefreshBans() KIWI_EXCLUDES(bans_mu_);
+  // Returns the error with which a ban refuses the transaction, or an empty string.
+  std::string RefuseBanned(const Request& exec) const;
+  // Returns true if this thread must not wait, but its next change may have to write checkpoint
+  // data first.
+  bool MustLeave() const { return may_block_ == MayBlock::kNo && checkpointer_->FallsBehind(); }
+  // Returns null if the command cannot run. It then has no effect on any node.
+  const commands::Command* FindWrite(const raft::CommandRecord& record) const;
+  // Returns a writer for a reply that no client of this node reads. The writer drops large parts.
+  protocol::ReplyWriter DiscardedReply();
+  size_t PrefetchRequests(const Batch& batch, size_t first);
+  size_t PrefetchRecords(std::string_view records);
+  bool ApplyRequest(ApplyPosition& position, Batch& batch, Request& request);
+  bool ApplyWrite(ApplyPosition& position, Batch& batch, const Request& request,
+                  protocol::ReplyWriter& reply);
+  bool ApplyRead(const ApplyPosition& position, Batch& batch, const Request& request,
+                 protocol::ReplyWriter& reply);
+  bool ApplyExec(ApplyPosition& position, Batch& batch, const Request& request,
+                 protocol::ReplyWriter& reply);
+  // Proposes the commands of the blocked clients that the last record has woken. If `cause` is not
+  // null, its reply waits for them.
+  void ServeBlocked(Batch* cause);
+  bool RemoveKeys(ApplyPosition& position, Batch& batch);
+  Status ReplayTransaction(ApplyPosition& position, const raft::TransactionRecord& record);
+  // `resolved` has the command of each write, or null if it cannot run.
+  void RunTransaction(const raft::TransactionRecord& record,
+                      std::span<const commands::Command* const> resolved,
+                      const keyspace::AccessContext& access, uint64_t seed);
+
+  keyspace::Keyspace* const keyspace_;
+  keyspace::Checkpointer* const checkpointer_;
+  datadir::SnapshotKeeper* const snapshots_;
+  // Unset in an applier without clients, such as that of an offline replay.
+  RequestPath* path_ = nullptr;
+  std::unique_ptr<BatchRunner> runner_;
+  OnVoid on_void_;
+
+  raft::NodeId node_id_ = raft::kNoNode;
+  raft::ForwardedProposals* forwarded_ = nullptr;
+  raft::RecordPosition stop_;
+  mutable Mutex bans_mu_;
+  keyspace::Records::Text published_bans_ KIWI_GUARDED_BY(bans_mu_);
+  ApplyWatch watch_;
+  std::atomic<bool> planting_{false};
+  // The node's apply lock guards the following fields.
+  raft::EntryTime clock_;  // The time of the last applied entry.
+  MayBlock may_block_ = MayBlock::kYes;
+  Progress progress_;
+  std::set<raft::RecordPosition> voided_;
+  keyspace::Records::Text bans_text_;  // A copy of published_bans_ that needs no lock.
+  commands::Bans bans_;
+  raft::RecordReader reader_;
+  raft::RecordReader ahead_;  // For PrefetchRecords.
+  std::string discarded_replies_;
+  commands::DeferredReply unread_ = commands::DeferredReply::Unread();
+};
+
+}  // namespace kiwi::request

@@ -1,0 +1,577 @@
+#include "request/batch_runner.h"
+
+#include <algorithm>
+#include <memory>
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "base/check.h"
+#include "base/clock.h"
+#include "base/thresholds.h"
+#include "base/trace.h"
+#include "commands/core/once_call.h"
+#include "commands/keys/once.h"
+#include "commands/scripting/function.h"
+#include "raft/node/entry_codec.h"
+#include "request/command_kind.h"
+#include "request/errors.h"
+#include "request/internal_write.h"
+#include "request/request_path.h"
+#include "request/thread_state.h"
+#include "request/upload.h"
+
+namespace kiwi::request {
+
+using commands::Command;
+using raft::ProposalError;
+
+namespace {
+
+// A worker gives other batches a turn after this time.
+constexpr uint64_t kPassNsMax = 10'000'000;
+
+bool IsPassFull(const Batch& batch, uint64_t begin_ticks) {
+  return batch.outcome.replies.size() + batch.pass.side.size() > kPassReplyBytesMax ||
+         batch.outcome.deferred.pending() || batch.session().closing() ||
+         batch.session().login.delayed() ||
+         (CurrentLoop() == nullptr && Ticks::ToNs(begin_ticks, Ticks::Now()) > kPassNsMax);
+}
+
+// Returns true if the pass's records belong to a blocking command, which is then alone in its pass.
+bool LogsBlockingCommand(const Batch& batch) {
+  return batch.wait.request == batch.pass.begin &&
+         batch.requests[batch.pass.begin].state != RequestState::kAnswered;
+}
+
+// Returns true if the request changes no key before EXEC, and if TakeBackWatch can undo it.
+bool MayFollowElidedWatch(const SessionState& session, const Request& request) {
+  const Command* const command = request.command;
+  return command != nullptr && !request.protocol_error &&
+         (session.multi.Queues(*command) || command->Is(commands::kTransaction) ||
+          (command->Is(commands::kReadOnly) && !command->Is(commands::kBlocking)));
+}
+
+// Rewinds the pass to its elided WATCH. The requests since then have added no record, and none of
+// their replies has been sent.
+void TakeBackWatch(Batch& batch) {
+  const size_t watch = batch.session().TakeBackElidedWatch();
+  while (batch.pass.next > watch) {
+    Request& request = batch.requests[--batch.pass.next];
+    request.state = RequestState::kWaiting;
+    request.side_begin = request.side_end = 0;
+  }
+}
+
+// CLIENT CACHING applies to one request, so a repeated attempt must not ask again.
+void DecideTracking(SessionState& session, Request& request) {
+  if (!session.tracking().on() || std::exchange(request.tracking_decided, true)) return;
+  request.tracked = session.tracking().Decide(*request.command);
+}
+
+// Handles a deletion of expired keys that a leader change has lost. The read that met the keys
+// proposes it again under the next leader, because it would otherwise return them.
+void RetryExpiry(Batch& batch) {
+  constexpr int kFailuresMax = 5;
+  if (batch.pass.removals.empty()) return;
+  Request& read = batch.requests[batch.pass.next];
+  if (!std::exchange(read.expiry_proposed, false)) return;
+  batch.pass.read_grant = ReadGrant::kNone;
+  if (++read.expiry_failures == kFailuresMax) batch.pass.reads_refused = true;
+}
+
+// Replaces the request's reply, which starts at `begin`, by `error`. Does nothing if `error` is
+// empty or the command has failed.
+void ReportIncompleteChange(Batch& batch, const Request& request, size_t begin,
+                            std::string_view error) {
+  std::string& replies = batch.outcome.replies;
+  if (error.empty() || replies.size() == begin || replies[begin] == '-') return;
+  replies.resize(begin);
+  protocol::ReplyWriter(&replies, request.resp_version).Error(error);
+}
+
+}  // namespace
+
+// --- ClientBatch ---
+
+void ClientBatch::Run() {
+  const RunningAt level(priority());
+  if (outcome.deferred.pending()) [[unlikely]] {
+    return runner_.RunDeferredReply(*this);
+  }
+  if (submission.timed) outcome.times.dequeued = Ticks::Now();
+  if (trace_id != nullptr) [[unlikely]] {
+    outcome.times.dequeued = Ticks::Now();
+    KIWI_TRACE(*trace_id, "executing the request thread={}",
+               CurrentLoop() == nullptr ? "worker" : "net-loop");
+  }
+  runner_.RunPass(*this);
+  // A net loop wakes the receivers of push messages at the end of its iteration.
+  if (CurrentLoop() == nullptr) connection::PushQueue::Wake();
+}
+
+void ClientBatch::OnWaitBegins() {
+  Backpressure& backpressure = path_.backpressure;
+  delayed = true;
+  waits_since_ns_ = SystemClock().MonotonicNs();
+  backpressure.full.Begin(waits_since_ns_);
+  backpressure.waiting_requests.fetch_add(requests.size() - pass.next, std::memory_order_relaxed);
+}
+
+void ClientBatch::OnWaitEnds() {
+  Backpressure& backpressure = path_.backpressure;
+  backpressure.waiting_requests.fetch_sub(requests.size() - pass.next, std::memory_order_relaxed);
+  backpressure.full.End(waits_since_ns_, SystemClock().MonotonicNs());
+}
+
+void ClientBatch::ReadReady(raft::ReadProof proof) {
+  pass.login_wait = LoginWait::kNone;
+  pass.read_grant = proof == raft::ReadProof::kLease ? ReadGrant::kLease : ReadGrant::kQuorum;
+  path_.dispatcher.Resume(*this);
+}
+
+void ClientBatch::ReadRefused() {
+  if (pass.login_wait == LoginWait::kWaiting) {
+    pass.login_wait = LoginWait::kGivenUp;
+  } else {
+    pass.reads_refused = true;
+  }
+  path_.dispatcher.Resume(*this);
+}
+
+void ClientBatch::Failed(raft::ProposalError error) {
+  if (trace_id != nullptr) [[unlikely]]
+    KIWI_TRACE(*trace_id, "write failed error=\"{}\"", ProposalErrorText(error));
+  runner_.OnFailed(*this, error);
+}
+
+// --- running a pass ---
+
+void BatchRunner::RunPass(Batch& batch) {
+  if (batch.pass.skipped) [[unlikely]]
+    return ProposeAgain(batch);
+  path_.admission.AdmitPass(batch);
+  const uint64_t begin_ticks = batch.BeginPass(path_.admission.slots_version());
+  if (batch.requests.empty()) [[unlikely]] {
+    const Step step = path_.authorizer.LogInByCertificate(batch);
+    return step == Step::kAwaitRead ? path_.node.AwaitRead(&batch) : Complete(batch);
+  }
+  TraceScope trace(batch.trace_id);
+  const Transaction& transaction = batch.session().multi;
+  size_t prefetched = batch.pass.next;
+  auto wakes = BlockingController::Wakes::kNobody;
+  while (!batch.finished()) {
+    if (batch.pass.next == prefetched) prefetched = path_.reads.Prefetch(batch, prefetched);
+    Request& request = batch.requests[batch.pass.next];
+    if (path_.dispatcher.Holds(batch)) break;
+    if (transaction.elided_watch && !MayFollowElidedWatch(batch.session(), request)) break;
+    if (path_.blocking.MaySeeElements(batch, request, wakes)) break;
+
+    const Step step = Execute(batch, request);
+    if (step == Step::kEndPass) break;
+    if (step == Step::kBlocked) return;
+    if (step == Step::kAwaitSlots) return path_.slot_waits.Add(batch);
+    if (step == Step::kUpload)
+      return Upload::Begin(path_.node, path_.memory.budget(), path_.dispatcher, batch);
+    if (step == Step::kMoveToWorker) return path_.dispatcher.Resume(batch);
+    if (step == Step::kAwaitRead) {
+      if (batch.trace_id != nullptr)
+        KIWI_TRACE(*batch.trace_id, "waiting until this node's data are fresh enough");
+      return path_.node.AwaitRead(&batch);
+    }
+
+    Advance(batch);
+    if (batch.finished() || IsPassFull(batch, begin_ticks)) break;
+    wakes = std::max(wakes, path_.blocking.MayWake(batch, request));
+  }
+  trace.End();  // The remaining work serves other batches too.
+
+  if (!batch.has_pending_writes()) return Complete(batch);
+  if (transaction.elided_watch) TakeBackWatch(batch);
+  batch.pass.slow |= batch.pass.encoded.size() > kFastBytes;
+  Propose(batch);
+  // A loop writes the log once, after all batches of its iteration.
+  if (CurrentLoop() != nullptr) return;
+  path_.dispatcher.workers_have_more() ? path_.node.WakeLog() : path_.node.Kick(MayBlock::kYes);
+}
+
+Step BatchRunner::Execute(Batch& batch, Request& request) {
+  SessionState& session = batch.session();
+  request.resp_version = static_cast<uint8_t>(session.resp_version());
+  request.db = session.db();
+
+  // Continue a request that was admitted before. A blocked client is admitted again only when there
+  // is something to take, or when this node has stopped serving.
+  if (batch.IsUploaded(batch.pass.next)) return FinishUpload(batch, request);
+  if (batch.next_blocks() && (batch.wait.end() != WaitEnd::kNone ||
+                              (batch.wait.waited() && path_.admission.Serves(batch)))) {
+    if (const auto step = path_.blocking.AwaitKeys(batch, request)) return *step;
+  }
+
+  if (const auto step = path_.admission.Admit(batch, request)) return *step;
+  const Command& command = *request.command;
+  if (session.multi.Queues(command)) return path_.transactions.Enqueue(batch, request);
+  // All records of a pass belong to one user, so a login waits for the next pass.
+  if (command.Is(commands::kNoAuth) && batch.has_pending_writes()) return Step::kEndPass;
+  session.record->last_command.store(command.id, std::memory_order_relaxed);
+  if (!command.Is(commands::kTransaction) || request.is_exec()) DecideTracking(session, request);
+
+  // Wait for whatever the command needs. PING or MULTI need not wait for the earlier writes of
+  // their pipeline, unless a monitor would see them out of order.
+  if (batch.has_pending_writes() && path_.recorder.monitored() &&
+      !command.Is(commands::kWrite | commands::kReadOnly)) {
+    return Step::kEndPass;
+  }
+  if (command.Is(commands::kReadOnly | commands::kReadsKeyspace | commands::kBlocking) ||
+      command.Is(commands::Special::kMigrate)) {
+    if (const auto step = path_.admission.AdmitRead(batch, request)) return *step;
+  }
+  if (command.Is(commands::kBlocking)) {
+    if (const auto step = path_.blocking.AwaitKeys(batch, request)) return *step;
+  }
+  if (command.Is(commands::kAwaitsReplicas)) {
+    if (const auto step = path_.blocking.AwaitReplicas(batch, request)) return *step;
+  }
+
+  // Run it. MIGRATE runs on this node, and logs its deletions itself.
+  if (command.Is(commands::kTransaction)) return path_.transactions.Execute(batch, request);
+  if (command.Is(commands::kScript)) return path_.scripts.Execute(batch, request);
+  if (command.Is(commands::Special::kOnce)) return ExecuteOnce(batch, request);
+  if (commands::ChangesFunctions(command) && IsSharded()) [[unlikely]]
+    return CurrentLoop() != nullptr ? batch.MoveToWorker() : ExecuteLocally(batch, request);
+  if (command.Is(commands::kWrite) && !command.Is(commands::Special::kMigrate)) {
+    return ExecuteWrite(batch, request);
+  }
+  if (command.Is(commands::kReadOnly)) return path_.reads.Execute(batch, request);
+  return ExecuteLocally(batch, request);
+}
+
+// Logs a write, unless it changes nothing or does not fit.
+Step BatchRunner::ExecuteWrite(Batch& batch, Request& request) {
+  // As in Redis, a full server refuses a write even if it would change nothing.
+  const bool needs_memory = batch.NeedsMemory(request);
+  if (request.command->spec->no_op.answer != nullptr &&
+      !(needs_memory && path_.memory.Exceeded())) {
+    if (const std::optional<Step> step = path_.reads.AnswerNoOpWrite(batch, request)) return *step;
+  }
+  if (const std::optional<Step> step = path_.admission.AdmitSize(batch, request, 0)) return *step;
+  if (needs_memory) {
+    if (const std::optional<Step> step = path_.memory.Reserve(batch, request)) return *step;
+    if (request.out_of_memory) return path_.recorder.Reject(batch, request, kOutOfMemoryError);
+  }
+  if (const std::optional<Step> step = BeginUpload(batch, request)) return *step;
+  return batch.LogWrite(request);
+}
+
+// Returns nullopt if the request has no large arguments.
+std::optional<Step> BatchRunner::BeginUpload(Batch& batch, const Request& request) {
+  if (batch.requests.bytes_held() < kUploadBytesMin) return std::nullopt;
+  std::shared_ptr<LargeArgs> large = LargeArgs::Of(*request.command, batch.ArgsOf(request));
+  if (large == nullptr) return std::nullopt;
+  // Earlier requests are applied and answered first.
+  if (batch.has_pending_writes() || !batch.outcome.replies.empty()) return Step::kEndPass;
+  large->keeps_input = path_.recorder.monitored();
+  batch.large_args = std::move(large);
+  batch.large_request = batch.pass.next;
+  return Step::kUpload;
+}
+
+// Continues a write for which BeginUpload returned kUpload.
+Step BatchRunner::FinishUpload(Batch& batch, Request& request) {
+  const LargeArgs& large = *batch.large_args;
+  if (!large.error.empty()) return path_.recorder.Reject(batch, request, large.error);
+  request.logged_args = large.logged;
+  batch.pass.slow = true;
+  return batch.LogWrite(request);
+}
+
+// Every ONCE goes through the log, even a retry or a write that changes nothing, because only its
+// log position decides whether the receipt exists.
+Step BatchRunner::ExecuteOnce(Batch& batch, Request& request) {
+  const commands::Args args = batch.ArgsOf(request);
+  if (const std::string error = commands::OnceError(args); !error.empty())
+    return path_.recorder.Reject(batch, request, error);
+  if (const std::optional<Step> step = path_.admission.AdmitSize(batch, request, 0)) return *step;
+  if (const std::optional<Step> step = path_.memory.Reserve(batch, request)) return *step;
+
+  const commands::Args inner = args.subspan(commands::kOnceArgs);
+  commands::LoggedOnce logged{.resp_version = request.resp_version};
+  if (request.out_of_memory) {
+    logged.refusal = kOutOfMemoryError;
+  } else if (commands::CommandTable::Get().Find(inner)->Is(commands::kScript)) {
+    if (const std::optional<Step> step = path_.scripts.PrepareInner(batch, request, inner))
+      return *step;
+    logged.inner = request.logged_args;
+  } else {
+    logged.inner = inner;
+  }
+  logged.fingerprint = batch.requests.Keep(commands::OnceFingerprint(inner, request.resp_version));
+  request.logged_args = commands::LoggedOnceArgs(args, logged);
+  return batch.LogWrite(request);
+}
+
+// Runs a command such as ACL SETUSER or MIGRATE, whose handler may propose writes itself.
+Step BatchRunner::ExecuteLocally(Batch& batch, Request& request) {
+  SessionState& session = batch.session();
+  const auto recheck = [&] {
+    return path_.authorizer.Recheck(session, *request.command, batch.ArgsOf(request), request.db);
+  };
+  ClientWriteScope client(session, recheck, path_.server.shared);
+  const size_t begin = batch.outcome.replies.size();
+  const Step step = path_.reads.Execute(batch, request);
+  if (client.outcome_unknown() && !session.reports_unknown()) {
+    batch.outcome.replies.resize(begin);
+    session.CloseAfterReply();
+  } else if (client.made_shared_change()) [[unlikely]] {
+    ReportIncompleteChange(batch, request, begin, client.incomplete());
+  }
+  if (step == Step::kDone && session.login.provisional()) path_.authorizer.ConfirmLogin(batch);
+  return step;
+}
+
+bool BatchRunner::IsSharded() const {
+  return path_.server.shared != nullptr && path_.server.shared->active();
+}
+
+void BatchRunner::Advance(Batch& batch) {
+  if (batch.next_blocks() || batch.pass.awaited_replicas) path_.blocking.EndWait(batch);
+  ++batch.pass.next;
+}
+
+void BatchRunner::RunDeferredReply(Batch& batch) {
+  PassOutcome& outcome = batch.outcome;
+  if (batch.session().closed()) {
+    // Dropping the parts takes locks, so the session's loop cannot do it.
+    outcome.deferred = commands::DeferredReply(MayBlock::kYes);
+  } else {
+    KIWI_CHECK(path_.reads.WriteDeferred(outcome.deferred, &outcome.replies, kPassReplyBytesMax),
+               "a read at a log position cannot be repeated");
+  }
+  Complete(batch);
+}
+
+void BatchRunner::RunWoken(Batch& batch, Batch* cause) {
+  // An ordinary pass ends the wait of a closed connection, or continues it during a pause.
+  if (batch.session().closed() || path_.dispatcher.paused()) return path_.dispatcher.Resume(batch);
+  batch.BeginPass(path_.admission.slots_version());
+  batch.session().SetBlocked(false);
+  Request& request = batch.requests[batch.pass.next];
+  const std::optional<Step> step = path_.admission.Admit(batch, request);
+  // The client's slot is frozen, or the leader is changing. An ordinary pass waits for that.
+  if (step && step != Step::kDone) return path_.dispatcher.Resume(batch);
+  if (!step) ExecuteWrite(batch, request);
+  if (!batch.has_pending_writes()) {  // The command was rejected.
+    Advance(batch);
+    return Complete(batch);
+  }
+
+  if (cause != nullptr) {
+    if (cause->pass.held_reply == nullptr) {
+      cause->pass.held_reply.reset(cause, [this](Batch* held) { Complete(*held); });
+    }
+    batch.pass.held_reply = cause->pass.held_reply;
+  }
+  ProposeFromApplier(batch);
+}
+
+// --- proposing, and the end of a pass ---
+
+void BatchRunner::Propose(Batch& batch) {
+  raft::SealGuard(&batch.pass.encoded);
+  path_.node.Propose(&batch);
+}
+
+void BatchRunner::ProposeFromApplier(Batch& batch) {
+  net::Loop& home = batch.session().loop();
+  const net::LoopHold hold(home);
+  Propose(batch);
+  home.Wake();  // Its iteration writes the log.
+}
+
+void BatchRunner::OnApplied(Batch& batch) {
+  if (!batch.pass.found_nothing) return CompleteUnlessHeld(batch);
+  batch.pass.held_reply.reset();
+  path_.memory.Release(batch);
+  --batch.pass.next;
+  batch.pass.retry_keys ? path_.dispatcher.Resume(batch) : path_.blocking.WaitAgain(batch);
+}
+
+void BatchRunner::OnSkipped(Batch& batch, uint64_t user_digest) {
+  batch.pass.user_digest = user_digest;
+  ProposeAgain(batch);
+}
+
+// The requests of a pass stay together, because some have changed the session already. If one must
+// wait for its slot, all do.
+void BatchRunner::ProposeAgain(Batch& batch) {
+  Pass& pass = batch.pass;
+  pass.slots_version = path_.admission.slots_version();
+  pass.skipped = false;
+  if (MustAwaitSlots(batch)) {
+    // A woken client must not make the client that woke it wait too.
+    if (LogsBlockingCommand(batch)) return RunAgain(batch);
+    pass.skipped = true;
+    return path_.slot_waits.Add(batch);
+  }
+
+  // The guard is proposed even if no record remains, so that the applier answers in order.
+  batch.BeginRecords(pass.user_digest);
+  for (size_t i = pass.begin; i < pass.next; ++i) {
+    Request& request = batch.requests[i];
+    if (request.state == RequestState::kAnswered) continue;
+    if (!RejectIfRevoked(batch, request)) {
+      LogAgain(batch, request);
+    } else if (batch.wait.request == i) {
+      path_.blocking.EndWait(batch);
+    } else if (batch.IsUploaded(i)) {
+      Upload::DropAll(path_.node, *batch.large_args);
+    }
+  }
+  batch.AppendRemovals();
+  ProposeFromApplier(batch);
+}
+
+bool BatchRunner::MustAwaitSlots(const Batch& batch) const {
+  for (size_t i = batch.pass.begin; i < batch.pass.next; ++i) {
+    const Request& request = batch.requests[i];
+    if (request.state != RequestState::kAnswered &&
+        path_.admission.RecheckSlots(batch, request).wait == Placement::Wait::kHandover) {
+      return true;
+    }
+  }
+  return false;
+}
+
+// Rejects a request of a skipped pass and returns true if it has lost its permission or its slot.
+// If the slot has only just been frozen, the new guard fails too.
+bool BatchRunner::RejectIfRevoked(Batch& batch, Request& request) {
+  const std::string denied = path_.authorizer.Recheck(batch.session(), *request.command,
+                                                      batch.ArgsOf(request), request.db);
+  if (!denied.empty()) {
+    path_.recorder.Reject(batch, request, denied);
+    return true;
+  }
+  const std::string moved = path_.admission.RecheckSlots(batch, request).error;
+  if (!moved.empty()) path_.recorder.RejectVerbatim(batch, request, moved);
+  return !moved.empty();
+}
+
+// Repeats the pass of a blocking command whose record has had no effect.
+void BatchRunner::RunAgain(Batch& batch) {
+  batch.pass.held_reply.reset();
+  path_.memory.Release(batch);
+  batch.pass.next = batch.pass.begin;
+  path_.dispatcher.Resume(batch);
+}
+
+void BatchRunner::LogAgain(Batch& batch, Request& request) {
+  if (request.state == RequestState::kExec) {
+    path_.authorizer.RecheckQueued(batch.session(), request.transaction->queue, request.db);
+    path_.transactions.LogAgain(batch, request);
+  } else if (request.state == RequestState::kWrite) {
+    std::vector<std::string_view>& logged = request.logged_args;
+    const size_t at = request.command->Is(commands::Special::kOnce) ? commands::kLoggedOnceArgs : 0;
+    if (at < logged.size() && logged[at] == commands::kLoggedScript) {
+      logged[at + 1] =
+          batch.requests.Keep(commands::WithLoggedUser(logged[at + 1], batch.session().user()));
+    }
+    raft::AppendCommand(static_cast<uint64_t>(request.db), batch.LoggedArgsOf(request),
+                        batch.NextRecord());
+  }
+}
+
+void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
+  Pass& pass = batch.pass;
+  if (LogsBlockingCommand(batch)) {
+    path_.blocking.EndWait(batch);
+    // The command never reached the log, so the client stays blocked until there is a new leader.
+    if (error == ProposalError::kNotLeader && batch.wait.waited()) return RunAgain(batch);
+  }
+
+  const bool unknown = error == ProposalError::kUnknown;
+  const bool by_storage =
+      error == ProposalError::kStorage || (unknown && path_.node.storage_failed());
+  batch.outcome.end = by_storage ? BatchEnd::kStorageError : BatchEnd::kProvedNothing;
+  batch.outcome.times.sampled = false;
+  if (!by_storage && (unknown || error == ProposalError::kNotLeader)) RetryExpiry(batch);
+
+  // If a client has left, its later writes must not run without this one.
+  if (error == ProposalError::kNotLeader && !batch.WantsRetry()) batch.session().CloseAfterReply();
+  std::string text(ProposalErrorText(error));
+  if (path_.gate.barred()) {
+    text = unknown ? text + "; this node is barred from its cluster" : path_.gate.Error();
+    batch.session().CloseAfterReply();
+  }
+  path_.recorder.NoteFailedPass(batch, text, unknown);
+  for (size_t i = pass.begin; i < pass.next; ++i) {
+    const Request& request = batch.requests[i];
+    if (request.state == RequestState::kAnswered) {
+      batch.AppendEarlyReply(request);
+    } else if (unknown && !batch.session().reports_unknown()) {
+      // Clients take an error as proof that nothing happened, but treat a broken connection as an
+      // unknown outcome.
+      path_.recorder.counters().RecordError(text);
+      batch.session().CloseAfterReply();
+      break;
+    } else if (!request.suppressed) {
+      protocol::ReplyWriter(&batch.outcome.replies, request.resp_version).Error(text);
+      path_.recorder.counters().RecordError(text);
+    }
+  }
+  // The request that waits for memory would fail in the same way. After a leader change it tries
+  // again.
+  if (pass.reservation.awaited && !unknown) {
+    pass.encoded.clear();
+    path_.recorder.RejectVerbatim(batch, batch.requests[pass.next], text);
+    Advance(batch);
+  }
+  CompleteUnlessHeld(batch);
+}
+
+// The held reply is released last, so a woken client is answered before the client that woke it.
+void BatchRunner::CompleteUnlessHeld(Batch& batch) {
+  const std::shared_ptr<Batch> held = std::move(batch.pass.held_reply);
+  if (held.get() != &batch) Complete(batch);
+}
+
+// Returns the batch to its session.
+void BatchRunner::Complete(Batch& batch) {
+  PassOutcome& outcome = batch.outcome;
+  path_.memory.Release(batch);
+  if (outcome.deferred.pending()) {
+    batch.pass.needs_worker = true;
+    // The session sends a full portion, and then submits the batch again for the next one.
+    const bool portion_full =
+        outcome.deferred.begun() && outcome.replies.size() >= kPassReplyBytesMax;
+    if (!portion_full) return path_.dispatcher.Resume(batch);
+  }
+  if (outcome.times.sampled) outcome.times.completed = Ticks::Now();
+  net::Loop& home = batch.session().loop();
+  if (&home == CurrentLoop()) {
+    batch.on_return().RunOnLoop();
+  } else {
+    home.Post(&batch.on_return());
+  }
+}
+
+bool BatchRunner::MayReplicate(const Batch& batch) const {
+  if (batch.requests.empty()) return false;
+  const Request& request = batch.requests[batch.pass.next];
+  return request.command != nullptr &&
+         MayReplicate(*request.command, batch.ArgsOf(request), batch.session().multi.queue);
+}
+
+bool BatchRunner::MayReplicate(const Command& command, commands::Args args,
+                               const QueuedCommands& queue) const {
+  if (!commands::CommandTable::ArityOk(command, args.size())) return false;
+  if (command.Is(commands::Special::kExec)) {
+    return std::ranges::any_of(queue.commands(), [&](const QueuedCommands::Queued& queued) {
+      return MayReplicate(*queued.command, queued.Args(), queue);
+    });
+  }
+  if (command.Is(commands::kScript)) return path_.scripts.MayWrite(command, args);
+  // SCRIPT LOAD and similar commands are logged, but Redis does not count them as writes.
+  return command.Is(commands::kMayReplicate) || IsDataWrite(command);
+}
+
+}  // namespace kiwi::request

@@ -1,0 +1,91 @@
+// Runs the passes of a batch (batch.h). Each request goes through admission, and is then answered
+// or added to the pass's records. At the end of the pass, the runner proposes the records or
+// returns the replies to the session.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+
+#include "request/batch.h"
+
+namespace kiwi::request {
+
+struct RequestPath;
+
+// The runner has no state of its own, so any thread may use it. Each public method with a mutable
+// batch takes ownership of that batch.
+class BatchRunner {
+ public:
+  // `path` must outlive every call.
+  explicit BatchRunner(RequestPath* path) : path_(*path) {}
+
+  // Runs the next pass of a batch that was taken from the priority channel.
+  void RunPass(Batch& batch);
+  // Writes the next portion of the last pass's deferred replies.
+  void RunDeferredReply(Batch& batch);
+  // Admits and proposes the command of a client that the applier has woken. The reply to `cause`,
+  // which may be null and stays with the caller, waits for that command.
+  void RunWoken(Batch& batch, Batch* cause);
+  // Continues after the writes of a pass have been applied, or have failed as a whole.
+  void OnApplied(Batch& batch);
+  void OnFailed(Batch& batch, raft::ProposalError error);
+  // Continues after all nodes have skipped the pass's records, because its user or the slot states
+  // have changed. It rejects the requests that may no longer run, and proposes the others again.
+  // `user_digest` belongs to the user's current record.
+  void OnSkipped(Batch& batch, uint64_t user_digest);
+
+  // Returns true if CLIENT PAUSE WRITE holds the batch's next request.
+  bool MayReplicate(const Batch& batch) const;
+
+ private:
+  Step Execute(Batch& batch, Request& request);
+  Step ExecuteWrite(Batch& batch, Request& request);
+  std::optional<Step> BeginUpload(Batch& batch, const Request& request);
+  Step FinishUpload(Batch& batch, Request& request);
+  Step ExecuteOnce(Batch& batch, Request& request);
+  Step ExecuteLocally(Batch& batch, Request& request);
+  void ProposeAgain(Batch& batch);
+  bool MustAwaitSlots(const Batch& batch) const;
+  bool RejectIfRevoked(Batch& batch, Request& request);
+  void RunAgain(Batch& batch);
+  bool IsSharded() const;
+  void LogAgain(Batch& batch, Request& request);
+  void Propose(Batch& batch);
+  void ProposeFromApplier(Batch& batch);
+  void Advance(Batch& batch);
+  void Complete(Batch& batch);
+  void CompleteUnlessHeld(Batch& batch);
+  bool MayReplicate(const commands::Command& command, commands::Args args,
+                    const QueuedCommands& queue) const;
+
+  RequestPath& path_;
+};
+
+// A session's batch. Its callbacks run on the thread that owns the batch, and enter the runner.
+class ClientBatch final : public Batch {
+ public:
+  // The arguments must outlive the batch.
+  ClientBatch(RequestPath* path, SessionState* state, net::LoopTask* return_task)
+      : Batch(state, return_task), path_(*path), runner_(path) {}
+
+  bool MayReplicate() const override { return runner_.MayReplicate(*this); }
+
+  // --- runtime::Task ---
+  void Run() override;
+  void OnWaitBegins() override;
+  void OnWaitEnds() override;
+
+  // --- raft::Proposal and raft::ReadWaiter ---
+  void Failed(raft::ProposalError error) override;
+  void ReadReady(raft::ReadProof proof) override;
+  void ReadRefused() override;
+
+  bool delayed = false;  // The current pass has waited for room in the channel.
+
+ private:
+  RequestPath& path_;
+  BatchRunner runner_;
+  int64_t waits_since_ns_ = 0;
+};
+
+}  // namespace kiwi::request

@@ -1,0 +1,322 @@
+// Lets commands wait without a thread. BLPOP, XREAD BLOCK and similar commands wait for a key, WAIT
+// and WAITAOF for other nodes, and any command for a slot that is being handed over. The waiting
+// batch is parked in one of the classes below, which later returns it to the dispatcher. The
+// command then runs like any other.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <list>
+#include <map>
+#include <optional>
+#include <set>
+#include <string>
+#include <string_view>
+#include <thread>
+#include <unordered_map>
+#include <utility>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/function_ref.h"
+#include "base/hash.h"
+#include "base/mutex.h"
+#include "commands/core/blocking.h"
+#include "keyspace/change.h"
+#include "keyspace/keyspace.h"
+#include "keyspace/slot_states.h"
+#include "raft/node/node.h"
+#include "request/batch.h"
+#include "request/command_recorder.h"
+#include "request/dispatcher.h"
+#include "request/read_path.h"
+#include "runtime/priority.h"
+
+namespace kiwi::request {
+
+// --- waiting for keys ---
+//
+// Tracks the clients that wait for a key with BLPOP, XREAD BLOCK and similar commands. Only a
+// client's own node knows that it waits. Waiting needs no log entry, no thread and no polling.
+//
+// The batch runner adds a client while it holds the stripes of the client's keys, so that no change
+// is missed. After each record, the applier takes the clients that can now be served, in order of
+// arrival, and proposes their commands as ordinary writes. If such a command finds nothing after
+// all, its client returns to its old position in the queue.
+
+// The clients that wait for one key and are served in order. BlockedClients owns the queue.
+struct BlockedQueue {
+  const commands::Blocking* blocking;  // All clients have the same `type` and `servable`.
+  std::string name;                    // The result of Blocking::queue.
+  int db;
+  std::string key;
+  std::map<uint64_t, uint64_t> clients;  // Client ids by position.
+  size_t in_flight = 0;                  // Woken clients whose commands are in flight.
+  size_t servable = 0;                   // How many clients the key's last change can serve.
+  uint64_t version = 0;                  // Blocking::version at that change.
+  bool recheck = false;                  // All clients must check the key again themselves.
+  bool woken = false;                    // The next TakeServable will visit the queue.
+};
+
+// The class is thread-safe.
+class BlockedClients final : public keyspace::ChangeListener {
+ public:
+  // The arguments must outlive this object.
+  BlockedClients(Clock* clock, Dispatcher* dispatcher);
+  ~BlockedClients() override;  // Calls Stop().
+
+  // Blocks the batch's next command and takes ownership of `batch`. `db` is the database in which
+  // the command found nothing, and the caller still holds its stripes. `db` is null if the applier
+  // tried the command.
+  void Add(Batch& batch, const keyspace::Db* db = nullptr) KIWI_EXCLUDES(mu_);
+  // Resumes the client's batch with `end` as BlockedWait::end(). Does nothing if the client does
+  // not wait.
+  void End(uint64_t client_id, WaitEnd end) KIWI_EXCLUDES(mu_);
+  // Removes the client without resuming its batch, which the caller then owns. Returns false if the
+  // client does not wait.
+  bool Withdraw(uint64_t client_id) KIWI_EXCLUDES(mu_);
+  // Resumes the batches for which `selects` returns true, in order of arrival. `selects` runs under
+  // the lock.
+  void ResumeIf(FunctionRef<bool(const Batch&)> selects) KIWI_EXCLUDES(mu_);
+  // Makes all clients check their keys again if CLIENT PAUSE has kept one from being served.
+  void ResumeAfterPause() KIWI_EXCLUDES(mu_);
+  // Ends all waits. Later waits end immediately.
+  void Stop() KIWI_EXCLUDES(mu_);
+  bool empty() const { return count_.load(std::memory_order_relaxed) == 0; }
+  // Returns true if a client waits for this key in any database.
+  bool WaitsFor(std::string_view key) KIWI_EXCLUDES(mu_);
+  struct KeyCounts {
+    uint64_t awaited = 0;
+    uint64_t needed = 0;  // Keys whose deletion ends a wait.
+  };
+  // Counts the keys that clients wait for.
+  KeyCounts CountKeys() KIWI_EXCLUDES(mu_);
+
+  // --- for the applier, while it holds no stripe ---
+  // Returns true if changes since the last TakeServable may serve a client.
+  bool woken() const { return woken_.load(std::memory_order_relaxed); }
+  // Returns the batches whose commands the caller must propose, in that order, and transfers their
+  // ownership. Resumes the batches that only need to check their keys again.
+  std::vector<Batch*> TakeServable() KIWI_EXCLUDES(mu_);
+  // The result of a command that TakeServable returned.
+  enum class Outcome : uint8_t {
+    kAnswered,      // The command took an element, perhaps from another key, or replied an error.
+    kFoundNothing,  // The client waits again.
+    kFailed,        // The key's state is unknown, so the next client checks it itself.
+  };
+  // Ends the batch's turn, if it has one. Unless the outcome is kFailed, the applier must call
+  // TakeServable next.
+  void CommandDone(Batch& batch, Outcome outcome) KIWI_EXCLUDES(mu_);
+
+  // Makes the clients whose slots have changed their state check their keys again. The caller holds
+  // all stripes.
+  void OnSlotsChanged(const keyspace::SlotStates::Table& before, const keyspace::SlotStates& now)
+      KIWI_EXCLUDES(mu_);
+
+  // --- keyspace::ChangeListener ---
+  void OnKeyChanged(const keyspace::KeyChange& change) override KIWI_EXCLUDES(mu_);
+  void OnKeyExpired(int db, std::string_view key) override { OnKeyChanged({.db = db, .key = key}); }
+  void OnDatabaseChanged(int db) override KIWI_EXCLUDES(mu_);
+
+ private:
+  struct Waiter {
+    Batch* batch = nullptr;
+    std::vector<BlockedQueue*> queues;
+  };
+  using Queues =
+      std::unordered_map<std::string, std::list<BlockedQueue>, StringHash, std::equal_to<>>;
+
+  BlockedQueue& QueueOf(int db, std::string_view key, const commands::Blocking& blocking,
+                        const std::string& name) KIWI_REQUIRES(mu_);
+  // Ends the batch's turn and returns the queue that it was taken from, which may now be idle.
+  BlockedQueue& EndTurn(Batch& batch) KIWI_REQUIRES(mu_);
+  void DropIfIdle(BlockedQueue& queue) KIWI_REQUIRES(mu_);
+  void Wake(BlockedQueue& queue) KIWI_REQUIRES(mu_);
+  Batch* Take(uint64_t client_id) KIWI_REQUIRES(mu_);
+  // Returns the batch of the first client, or null. Clients ahead of it whose connections are
+  // closing move to `killed`, and the caller must resume them. The queue must be woken or have a
+  // command in flight, so that it is not dropped.
+  Batch* First(BlockedQueue& queue, std::vector<Batch*>* killed) KIWI_REQUIRES(mu_);
+  void Thread();
+
+  Clock* const clock_;
+  Dispatcher* const dispatcher_;
+  // The size of waiters_, for reading without the lock.
+  std::atomic<size_t> count_{0};
+  std::atomic<bool> woken_{false};
+
+  Mutex mu_;
+  CondVar changed_;
+  // By database.
+  std::map<int, Queues> queues_ KIWI_GUARDED_BY(mu_);
+  // By client id.
+  std::unordered_map<uint64_t, Waiter> waiters_ KIWI_GUARDED_BY(mu_);
+  // Pairs of a monotonic deadline in nanoseconds and a client id.
+  std::set<std::pair<int64_t, uint64_t>> deadlines_ KIWI_GUARDED_BY(mu_);
+  std::vector<BlockedQueue*> woken_queues_ KIWI_GUARDED_BY(mu_);
+  uint64_t last_place_ KIWI_GUARDED_BY(mu_) = 0;
+  bool any_paused_ KIWI_GUARDED_BY(mu_) = false;
+  bool stopping_ KIWI_GUARDED_BY(mu_) = false;
+  // Ends the waits that time out. Started by the first wait with a timeout.
+  std::thread thread_ KIWI_GUARDED_BY(mu_);
+};
+
+// --- waiting for other nodes ---
+//
+// Holds the batches of WAIT and WAITAOF until enough nodes have the connection's last write, or the
+// timeout expires. One thread polls the replication progress while any batch waits. Each connection
+// has at most one wait. The class is thread-safe.
+
+// The nodes that must have the log up to `index` before a wait ends.
+struct AwaitedNodes {
+  raft::LogIndex index = 0;
+  uint64_t replicas = 0;  // The number of other nodes.
+  bool synced = false;    // They must have synced it to disk, not just written it.
+  bool own = false;       // With `synced`, this node must have synced it too.
+};
+
+class ReplicaWaits {
+ public:
+  // The arguments must outlive this object.
+  ReplicaWaits(raft::Node* node, Clock* clock, Dispatcher* dispatcher);
+  ~ReplicaWaits();  // Calls Stop().
+
+  // Returns true if enough nodes have the index. Also returns true if this node cannot find out,
+  // because only the leader knows how much the others have written.
+  bool IsOver(const AwaitedNodes& awaited) const { return Progress(*node_).IsOver(awaited); }
+  // Takes ownership of `batch`, and resumes it when IsOver holds, the deadline passes or its client
+  // leaves. `deadline_ns` is monotonic time, or 0 for no timeout.
+  void Add(Batch* batch, const AwaitedNodes& awaited, int64_t deadline_ns) KIWI_EXCLUDES(mu_);
+  // Resumes all waiting batches. Batches added later are resumed immediately.
+  void Stop() KIWI_EXCLUDES(mu_);
+
+ private:
+  struct Waiting {
+    Batch* batch;
+    AwaitedNodes awaited;
+    int64_t deadline_ns;
+  };
+  // A copy of the replication progress, shared by all checks of one poll.
+  class Progress {
+   public:
+    explicit Progress(raft::Node& node);
+    bool IsOver(const AwaitedNodes& awaited) const;
+
+   private:
+    raft::Node& node_;
+    const bool leads_;
+    const raft::Replicas written_;
+    const raft::Replicas synced_;
+  };
+
+  void Thread();
+  std::vector<Waiting> TakeEnded() KIWI_EXCLUDES(mu_);
+  void AskSynced(int64_t now_ns) KIWI_EXCLUDES(mu_);
+  void Resume(const std::vector<Waiting>& over);
+
+  raft::Node* const node_;
+  Clock* const clock_;
+  Dispatcher* const dispatcher_;
+  int64_t asked_ns_ = 0;  // When the polling thread last asked the other nodes.
+
+  Mutex mu_;
+  CondVar changed_;
+  std::vector<Waiting> waiting_ KIWI_GUARDED_BY(mu_);
+  bool stopping_ KIWI_GUARDED_BY(mu_) = false;
+  std::thread thread_ KIWI_GUARDED_BY(mu_);  // Started by the first wait.
+};
+
+// --- waiting for a slot ---
+//
+// Holds batches, without a thread, while a slot that they need is being handed over between shards
+// (keyspace/slot_states.h). Each connection has at most one wait.
+
+// The class is thread-safe.
+class SlotWaits {
+ public:
+  // `slots` must not change after this object is destroyed. The other arguments must outlive it.
+  SlotWaits(keyspace::SlotStates* slots, Clock* clock, Dispatcher* dispatcher);
+
+  // Takes ownership of `batch`, and resumes it when the slot states differ from those of its pass.
+  // If the wait ends for another reason, Pass::gave_up_on_slots() is true afterwards.
+  void Add(Batch& batch) KIWI_EXCLUDES(mu_);
+  // Ends the waits that have lasted too long or have lost their client. Call this several times a
+  // second.
+  void EndOverdue() KIWI_EXCLUDES(mu_);
+  // Ends all waits. Later waits end immediately.
+  void Stop() KIWI_EXCLUDES(mu_);
+
+ private:
+  struct Waiting {
+    Batch* batch;
+    int64_t deadline_ns;  // Monotonic.
+  };
+
+  void ResumeAll() KIWI_EXCLUDES(mu_);
+  void GiveUp(Batch& batch);
+
+  const keyspace::SlotStates& slots_;
+  Clock* const clock_;
+  Dispatcher* const dispatcher_;
+
+  Mutex mu_;
+  std::vector<Waiting> waiting_ KIWI_GUARDED_BY(mu_);  // In order of arrival.
+  bool stopping_ KIWI_GUARDED_BY(mu_) = false;
+};
+
+// --- blocking commands ---
+
+// The class is thread-safe. Only the owner of a batch may pass it in.
+class BlockingController {
+ public:
+  // How a write may wake a client. Scripts and SWAPDB can fill keys that they do not name.
+  enum class Wakes : uint8_t { kNobody, kByUnnamedKey, kByNamedKey };
+
+  // The collaborators must outlive every call.
+  BlockingController(keyspace::Keyspace* keyspace, BlockedClients* blocked,
+                     ReplicaWaits* replica_waits, const Dispatcher* dispatcher, ReadPath* reads,
+                     CommandRecorder* recorder, Clock* clock)
+      : keyspace_(keyspace),
+        blocked_(blocked),
+        replica_waits_(replica_waits),
+        dispatcher_(dispatcher),
+        reads_(reads),
+        recorder_(recorder),
+        clock_(clock) {}
+
+  // Both return nullopt if the command can run now. kBlocked transfers ownership of `batch`.
+  std::optional<Step> AwaitKeys(Batch& batch, Request& request);
+  std::optional<Step> AwaitReplicas(Batch& batch, Request& request);
+
+  // Ends the turn of a blocking command that was applied. Returns true if it must wait again.
+  bool FinishAttempt(Batch& batch, std::string_view reply);
+  // Blocks a command that found nothing again, at its old position. Transfers ownership of `batch`.
+  void WaitAgain(Batch& batch);
+  // Ends the wait of a request that has taken nothing, and passes its turn to the next client.
+  void EndWait(Batch& batch);
+
+  // Returns how the write that the request has added to the pass may wake a client.
+  Wakes MayWake(const Batch& batch, const Request& request) const;
+  // Returns true if the request could see an element that a woken client is about to take.
+  // `wakes` is the highest result of MayWake in the pass.
+  bool MaySeeElements(const Batch& batch, const Request& request, Wakes wakes) const;
+
+ private:
+  Wakes MayWake(const commands::Command& command, commands::Args args) const;
+  Step AnswerEndedWait(Batch& batch, Request& request, WaitEnd end);
+  Step AnswerUnserved(Batch& batch, Request& request, std::string_view error);
+  bool NamesAwaitedKey(const commands::Command& command, commands::Args args) const;
+  int64_t DeadlineNs(int64_t timeout_ms) const;
+
+  keyspace::Keyspace* const keyspace_;
+  BlockedClients* const blocked_;
+  ReplicaWaits* const replica_waits_;
+  const Dispatcher* const dispatcher_;
+  ReadPath* const reads_;
+  CommandRecorder* const recorder_;
+  Clock* const clock_;
+};
+
+}  // namespace kiwi::request

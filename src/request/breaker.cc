@@ -1,0 +1,175 @@
+#include "request/breaker.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/log.h"
+
+namespace kiwi::request {
+
+using runtime::FailureKind;
+using runtime::Priority;
+
+namespace {
+
+constexpr int64_t kNsPerMs = 1'000'000;
+
+}  // namespace
+
+Breaker::Breaker(const BreakerSettings& settings) : circuit_(settings.circuit) {
+  StoreLimits(settings);
+}
+
+void Breaker::StoreLimits(const BreakerSettings& settings) {
+  enabled_.store(settings.circuit.enabled, std::memory_order_relaxed);
+  for (size_t l = 0; l < runtime::kPriorityCount; ++l) {
+    timeout_ns_[l].store(settings.timeout_ms[l] * kNsPerMs, std::memory_order_relaxed);
+    queue_deadline_ns_[l].store(settings.queue_deadline_ms[l] * kNsPerMs,
+                                std::memory_order_relaxed);
+  }
+}
+
+Breaker::Admission Breaker::Admit(Priority level, bool may_probe, int64_t now_ns) {
+  MutexLock lock(mu_);
+  const Admission admission = circuit_.Admit(level, may_probe, now_ns / kNsPerMs);
+  Publish();
+  return admission;
+}
+
+void Breaker::Record(Priority level, const runtime::BreakerCounts& counts, int64_t now_ns) {
+  MutexLock lock(mu_);
+  circuit_.Record(level, counts, now_ns / kNsPerMs);
+  Publish();
+}
+
+void Breaker::EndProbe(Priority level, uint64_t probe, ProbeResult result, int64_t now_ns) {
+  MutexLock lock(mu_);
+  circuit_.EndProbe(level, probe, result, now_ns / kNsPerMs);
+  Publish();
+}
+
+void Breaker::Tick(int64_t now_ns) {
+  MutexLock lock(mu_);
+  circuit_.Tick(now_ns / kNsPerMs);
+  Publish();
+}
+
+void Breaker::SetSettings(const BreakerSettings& settings, int64_t now_ns) {
+  StoreLimits(settings);
+  MutexLock lock(mu_);
+  circuit_.SetOptions(settings.circuit, now_ns / kNsPerMs);
+  Publish();
+}
+
+void Breaker::Publish() {
+  const uint64_t unlogged = circuit_.transition_count() - transitions_logged_;
+  if (unlogged == 0) return;
+  transitions_logged_ = circuit_.transition_count();
+  uint32_t states = 0;
+  for (size_t l = 0; l < runtime::kPriorityCount; ++l) {
+    const auto level = static_cast<Priority>(l);
+    states |= static_cast<uint32_t>(circuit_.state(level)) << Shift(level);
+  }
+  states_.store(states, std::memory_order_relaxed);
+  const auto& all = circuit_.transitions();
+  for (size_t i = all.size() - std::min<size_t>(unlogged, all.size()); i < all.size(); ++i) {
+    KIWI_LOG(kWarn, "circuit breaker priority={} from={} to={} cause={} failures={} requests={}",
+             PriorityName(all[i].level), BreakerStateName(all[i].from), BreakerStateName(all[i].to),
+             BreakerCauseName(all[i].cause), all[i].failures, all[i].requests);
+  }
+}
+
+std::string Breaker::RefusalText(Priority level) {
+  return "TRYAGAIN the circuit breaker of priority " + std::string(PriorityName(level)) +
+         " is open, because too many of its requests failed or took too long. Nothing was done; "
+         "retry later.";
+}
+
+BreakerStatus Breaker::Status(int64_t now_ns) const {
+  BreakerStatus status;
+  status.enabled = enabled();
+  status.now_ms = now_ns / kNsPerMs;
+  MutexLock lock(mu_);
+  for (size_t l = 0; l < runtime::kPriorityCount; ++l) {
+    const auto level = static_cast<Priority>(l);
+    status.levels[l] = {.state = circuit_.state(level),
+                        .opened = circuit_.opened(level),
+                        .refused = refused_[l].load(std::memory_order_relaxed),
+                        .totals = circuit_.totals(level),
+                        .window = circuit_.InWindow(level)};
+  }
+  status.transitions = circuit_.transitions();
+  return status;
+}
+
+// --- outcomes of one loop ---
+
+using ProbeResult = Breaker::ProbeResult;
+
+namespace {
+
+void Unlink(WatchedBatch& batch) {
+  batch.older->newer = batch.newer;
+  batch.newer->older = batch.older;
+  batch.older = batch.newer = nullptr;
+}
+
+}  // namespace
+
+BreakerWatch::BreakerWatch(Breaker* breaker) : breaker_(breaker) {
+  for (WatchedBatch& level : levels_) level.older = level.newer = &level;
+}
+
+void BreakerWatch::Begin(WatchedBatch& batch) {
+  WatchedBatch& end = levels_[static_cast<size_t>(batch.level)];
+  batch.older = end.older;
+  batch.newer = &end;
+  end.older->newer = &batch;
+  end.older = &batch;
+}
+
+void BreakerWatch::End(WatchedBatch& batch, BatchEnd end, int64_t now_ns) {
+  if (!batch.watched()) return;
+  Unlink(batch);
+  if (end == BatchEnd::kProvedNothing) return EndProbe(batch, ProbeResult::kProvedNothing, now_ns);
+  if (end == BatchEnd::kStorageError) return Fail(batch, FailureKind::kStorage, now_ns);
+  if (now_ns - batch.since_ns > breaker_->timeout_ns(batch.level)) {
+    return Fail(batch, FailureKind::kTimeout, now_ns);
+  }
+  if (end == BatchEnd::kQueuedTooLong) return Fail(batch, FailureKind::kQueue, now_ns);
+  ++counts_[static_cast<size_t>(batch.level)].succeeded;
+  EndProbe(batch, ProbeResult::kSucceeded, now_ns);
+}
+
+void BreakerWatch::Sweep(int64_t now_ns) {
+  // Start with Low: if two levels fail after a stall, the lower one must open first.
+  for (size_t l = runtime::kPriorityCount; l-- > 0;) {
+    const auto level = static_cast<runtime::Priority>(l);
+    const int64_t timeout_ns = breaker_->timeout_ns(level);
+    for (WatchedBatch* oldest = levels_[l].newer;
+         oldest != &levels_[l] && now_ns - oldest->since_ns > timeout_ns;
+         oldest = levels_[l].newer) {
+      Unlink(*oldest);
+      Fail(*oldest, FailureKind::kTimeout, now_ns);
+    }
+    const runtime::BreakerCounts counts = std::exchange(counts_[l], {});
+    if (counts.requests() > 0) breaker_->Record(level, counts, now_ns);
+  }
+  breaker_->Tick(now_ns);  // A level may open when old successes leave the window.
+}
+
+void BreakerWatch::Fail(WatchedBatch& batch, FailureKind kind, int64_t now_ns) {
+  if (kind == FailureKind::kTimeout && breaker_->WasLeaderlessSince(batch.since_ns)) {
+    return EndProbe(batch, ProbeResult::kProvedNothing, now_ns);
+  }
+  counts_[static_cast<size_t>(batch.level)].Fail(kind);
+  EndProbe(batch, ProbeResult::kFailed, now_ns);
+}
+
+void BreakerWatch::EndProbe(WatchedBatch& batch, ProbeResult result, int64_t now_ns) {
+  if (batch.probe == 0) [[likely]]
+    return;
+  breaker_->EndProbe(batch.level, std::exchange(batch.probe, 0), result, now_ns);
+}
+
+}  // namespace kiwi::request

@@ -1,0 +1,158 @@
+// Connects the circuit breaker (runtime/circuit_breaker.h) to the request path. Breaker is shared
+// by all threads, and a check costs one relaxed load while all levels are closed. Each net loop has
+// a BreakerWatch that reports the outcomes of its batches.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstdint>
+#include <deque>
+#include <string>
+
+#include "base/mutex.h"
+#include "runtime/circuit_breaker.h"
+
+namespace kiwi::request {
+
+struct BreakerSettings {
+  runtime::BreakerOptions circuit;
+  // Limits by priority, without effect for Critical. Both start when a batch is queued. timeout_ms
+  // ends at its replies, and queue_deadline_ms at the start of its execution.
+  std::array<int64_t, runtime::kPriorityCount> timeout_ms = {0, 30'000, 20'000, 10'000};
+  std::array<int64_t, runtime::kPriorityCount> queue_deadline_ms = {0, 20'000, 10'000, 5'000};
+};
+
+// The breaker's state, for INFO and the metrics.
+struct BreakerStatus {
+  struct Level {
+    runtime::BreakerState state = runtime::BreakerState::kClosed;
+    uint64_t opened = 0;            // How often the level has opened.
+    uint64_t refused = 0;           // Requests answered with -TRYAGAIN.
+    runtime::BreakerCounts totals;  // Since the server started.
+    runtime::BreakerCounts window;  // Within the current window.
+  };
+  bool enabled = false;
+  // Monotonic, like the times of the transitions.
+  int64_t now_ms = 0;
+  std::array<Level, runtime::kPriorityCount> levels;   // Indexed by priority.
+  std::deque<runtime::BreakerTransition> transitions;  // Oldest first.
+};
+
+class Breaker {
+ public:
+  using Admission = runtime::CircuitBreaker::Admission;
+  using ProbeResult = runtime::CircuitBreaker::ProbeResult;
+
+  explicit Breaker(const BreakerSettings& settings);
+
+  // --- the hot path ---
+  bool enabled() const { return enabled_.load(std::memory_order_relaxed); }
+  bool all_closed() const { return states_.load(std::memory_order_relaxed) == 0; }
+  bool IsOpen(runtime::Priority level) const {
+    return (states_.load(std::memory_order_relaxed) >> Shift(level) & kStateMask) ==
+           static_cast<uint32_t>(runtime::BreakerState::kOpen);
+  }
+  int64_t timeout_ns(runtime::Priority level) const {
+    return timeout_ns_[static_cast<size_t>(level)].load(std::memory_order_relaxed);
+  }
+  int64_t queue_deadline_ns(runtime::Priority level) const {
+    return queue_deadline_ns_[static_cast<size_t>(level)].load(std::memory_order_relaxed);
+  }
+
+  // Call this while the node knows no leader. An election delays batches without any overload, so
+  // their timeouts do not count.
+  void NoteLeaderless(int64_t now_ns) { leaderless_ns_.store(now_ns, std::memory_order_relaxed); }
+  bool WasLeaderlessSince(int64_t since_ns) const {
+    return leaderless_ns_.load(std::memory_order_relaxed) > since_ns;
+  }
+
+  // --- locking wrappers of CircuitBreaker, with monotonic times ---
+  Admission Admit(runtime::Priority level, bool may_probe, int64_t now_ns) KIWI_EXCLUDES(mu_);
+  void Record(runtime::Priority level, const runtime::BreakerCounts& counts, int64_t now_ns)
+      KIWI_EXCLUDES(mu_);
+  void EndProbe(runtime::Priority level, uint64_t probe, ProbeResult result, int64_t now_ns)
+      KIWI_EXCLUDES(mu_);
+  void Tick(int64_t now_ns) KIWI_EXCLUDES(mu_);
+  void SetSettings(const BreakerSettings& settings, int64_t now_ns) KIWI_EXCLUDES(mu_);
+
+  void CountRefused(runtime::Priority level) {
+    refused_[static_cast<size_t>(level)].fetch_add(1, std::memory_order_relaxed);
+  }
+  // Returns the error for a refused request. It says that the client may repeat the request.
+  static std::string RefusalText(runtime::Priority level);
+  BreakerStatus Status(int64_t now_ns) const KIWI_EXCLUDES(mu_);
+
+ private:
+  static constexpr uint32_t kStateMask = 3;
+  static uint32_t Shift(runtime::Priority level) { return 2 * static_cast<uint32_t>(level); }
+  void StoreLimits(const BreakerSettings& settings);
+  void Publish() KIWI_REQUIRES(mu_);
+
+  std::atomic<uint32_t> states_{0};  // Two bits per level.
+  std::atomic<bool> enabled_{false};
+  std::atomic<int64_t> leaderless_ns_{0};
+  std::array<std::atomic<int64_t>, runtime::kPriorityCount> timeout_ns_{};
+  std::array<std::atomic<int64_t>, runtime::kPriorityCount> queue_deadline_ns_{};
+  std::array<std::atomic<uint64_t>, runtime::kPriorityCount> refused_{};
+
+  mutable Mutex mu_;
+  runtime::CircuitBreaker circuit_ KIWI_GUARDED_BY(mu_);
+  uint64_t transitions_logged_ KIWI_GUARDED_BY(mu_) = 0;
+};
+
+// --- outcomes of one loop ---
+//
+// Counts successful and failed batches of one loop for the circuit breaker. While a disk stalls, no
+// batch ends. So a batch fails as soon as it exceeds its level's timeout, and its end is not
+// counted again.
+//
+// Watching a batch costs one list insertion and one addition. Sweep passes the counts to the
+// breaker.
+
+// Links a batch into the watch list of its loop. Only that loop uses it.
+struct WatchedBatch {
+  WatchedBatch* older = nullptr;  // Null while the batch is not watched.
+  WatchedBatch* newer = nullptr;
+  int64_t since_ns = 0;
+  runtime::Priority level = runtime::Priority::kNormal;
+  uint64_t probe = 0;  // The id of a half-open breaker's probe, or 0 for other batches.
+
+  bool watched() const { return older != nullptr; }
+};
+
+// The result of a batch or of one of its passes.
+enum class BatchEnd : uint8_t {
+  kDone,  // A success, unless the batch timed out.
+  kStorageError,
+  kQueuedTooLong,  // The batch missed its queue deadline but was still executed.
+  kProvedNothing,  // Not counted: the batch was refused, paused or had no leader.
+};
+
+// Only the loop's thread may use this class. All times are monotonic.
+class BreakerWatch {
+ public:
+  explicit BreakerWatch(Breaker* breaker);  // `breaker` must outlive this object.
+  BreakerWatch(const BreakerWatch&) = delete;
+  BreakerWatch& operator=(const BreakerWatch&) = delete;
+
+  // Watches the batch until End or until it times out. Its since_ns must not precede that of an
+  // earlier batch, and its address must not change meanwhile.
+  void Begin(WatchedBatch& batch);
+  // Counts the batch's outcome. Does nothing if the batch is not watched.
+  void End(WatchedBatch& batch, BatchEnd end, int64_t now_ns);
+  // Fails the batches that have timed out, and reports the counts. Call this several times a
+  // second.
+  void Sweep(int64_t now_ns);
+
+ private:
+  void Fail(WatchedBatch& batch, runtime::FailureKind kind, int64_t now_ns);
+  void EndProbe(WatchedBatch& batch, Breaker::ProbeResult result, int64_t now_ns);
+
+  Breaker* const breaker_;
+  // The sentinels of one circular list per level. A sentinel's `newer` is the oldest batch.
+  std::array<WatchedBatch, runtime::kPriorityCount> levels_;
+  // Counts that Sweep has not reported yet.
+  std::array<runtime::BreakerCounts, runtime::kPriorityCount> counts_;
+};
+
+}  // namespace kiwi::request

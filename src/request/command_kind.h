@@ -1,0 +1,70 @@
+// Classifies calls for the request path: which a net loop may run itself, which count as writes,
+// and which the circuit breaker guards.
+#pragma once
+
+#include <cstddef>
+
+#include "base/thresholds.h"
+#include "commands/core/blocking.h"
+#include "commands/core/command.h"
+#include "keyspace/keyspace.h"
+
+namespace kiwi::request {
+
+// Returns true if Redis flags the command as a write. Scripts and SCRIPT LOAD also go through the
+// log, but a node that refuses writes still runs them.
+inline bool IsDataWrite(const commands::Command& command) {
+  return command.Is(commands::kWrite) && !command.Is(commands::kLogged);
+}
+
+// Returns true if a net loop may run the command with these arguments.
+inline bool IsFast(const commands::Command& command, commands::Args args) {
+  const commands::CommandSpec& spec = *command.spec;
+  return command.Is(commands::kFast | commands::kCheap) && args.size() <= spec.fast_args_max &&
+         (spec.is_short == nullptr ||
+          (commands::CommandTable::ArityOk(command, args.size()) && spec.is_short(args)));
+}
+
+// Returns true if a net loop may begin the call even if it is not fast. The loop then logs a write,
+// checks whether the client must block, or runs a call on small values (NamesSmallValues), and
+// leaves the rest to a worker. As a result, nearly all writes and waits of different clients take
+// effect in order of arrival. Scripts and MIGRATE are excluded because they do more work up front.
+inline bool IsBegunByLoop(const commands::Command& command, commands::Args args) {
+  if (args.size() > kFewArguments || !commands::CommandTable::ArityOk(command, args.size()))
+    return false;
+  if (command.Is(commands::kBlocking) && command.spec->blocking->timeout_ms(args)) return true;
+  if (command.Is(commands::kScript) || command.Is(commands::Special::kMigrate)) return false;
+  return command.Is(commands::kWrite) ||
+         (command.Is(commands::kReadOnly) && !command.Is(commands::kAllStripes));
+}
+
+// Returns true if the write may change nothing, and so is checked before it is logged
+// (commands::NoOp).
+inline bool MayBeNoOp(const commands::Command& command, commands::Args args) {
+  const commands::NoOp& no_op = command.spec->no_op;
+  return no_op.answer != nullptr && (no_op.possible == nullptr || no_op.possible(args));
+}
+
+// Returns the element that the call will most likely look up in the hash, set or sorted set at its
+// first key, as a hint for keyspace::Prefetch. Returns an empty string if there is none.
+inline std::string_view ElementHint(const commands::Command& command, commands::Args args) {
+  if (args.size() < 3 || !command.Is(commands::kFast)) return {};
+  if (command.spec->group == commands::Group::kHash) return args[2];
+  const bool last = command.spec->group == commands::Group::kSet ||
+                    command.spec->group == commands::Group::kSortedSet;
+  return last ? args.back() : std::string_view();
+}
+
+// Returns true for commands on the keyspace. The circuit breaker refuses only these.
+inline bool IsOnKeyspace(const commands::Command& command) {
+  return command.Is(commands::kWrite | commands::kReadOnly) ||
+         command.Is(commands::Special::kExec) || command.Is(commands::Special::kWatch);
+}
+
+// Returns true if the call's arguments, the values at its keys and its growth are small enough for
+// a net loop to run it. Returns false if one of the stripes is locked. Any thread that holds no
+// stripe may call this.
+bool NamesSmallValues(keyspace::Keyspace& keyspace, const commands::Command& command,
+                      commands::Args args, int db, const keyspace::AccessContext& access);
+
+}  // namespace kiwi::request

@@ -1,0 +1,207 @@
+// Reports executed and rejected commands to the statistics, the command logs, MONITOR, ACL LOG and
+// the audit log.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <limits>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "acl/audit_log.h"
+#include "acl/permissions.h"
+#include "base/clock.h"
+#include "commands/scripting/script_host.h"
+#include "pubsub/monitors.h"
+#include "request/batch.h"
+#include "request/stats.h"
+#include "request/transaction.h"
+
+namespace kiwi::request {
+
+// One command as its client sent it, alone or inside a transaction.
+struct Call {
+  const commands::Command& command;
+  commands::Args args;
+  int db = 0;
+  bool tracked = false;  // CLIENT TRACKING remembers the keys that the call reads.
+
+  static Call Of(const Batch& batch, const Request& request) {
+    return {*request.command, batch.ArgsOf(request), request.db, request.tracked};
+  }
+};
+
+// --- the audit log ---
+//
+// Passes the calls of sessions to the audit log. CommandRecorder tells it how each call has ended.
+
+// The class is thread-safe. Only the thread that owns a session's batch may pass in that session or
+// batch. Call the On... methods only if enabled() is true.
+class CallAuditor {
+ public:
+  // `log` must outlive the auditor.
+  explicit CallAuditor(acl::AuditLog* log) : log_(log) {}
+
+  bool enabled() const { return log_->enabled(); }
+
+  // Records a call that has run. `error` is empty if it has succeeded, and `log_index` is 0 unless
+  // the applier has run it as a write. `nested` holds the commands that its script has called.
+  void OnFinished(const SessionState& session, const Call& call, std::string_view error,
+                  uint64_t log_index, std::vector<acl::AuditCall> nested) const;
+  // Adds a script's command to `nested`, whose size stays bounded.
+  void OnNested(const commands::ScriptCommand& command, std::vector<acl::AuditCall>* nested) const;
+  // Records a call that does not run. Ignores NOPERM, which OnDenied records.
+  void OnRefused(const SessionState& session, const Call& call, std::string_view error) const;
+  void OnDenied(const SessionState& session, const Call& call, const acl::Denied& denied,
+                bool in_multi) const;
+  // Records a request that the applier should have run, but whose proposal has failed with `error`.
+  // If `unknown` is set, its writes may still take effect.
+  void OnFailed(const Batch& batch, const Request& request, std::string_view error,
+                bool unknown) const;
+  void OnCertificateLogin(const SessionState& session, std::string_view user, bool accepted) const;
+
+ private:
+  void Add(const SessionState& session, std::optional<acl::AuditCall> described, int db,
+           bool in_multi) const;
+
+  acl::AuditLog* const log_;
+};
+
+// --- the recorder ---
+
+// The measures of a call that the command logs compare with their thresholds.
+struct CallSize {
+  int64_t elapsed_ns = 0;
+  int64_t request_bytes = 0;
+  int64_t reply_bytes = 0;  // Deferred parts count by their estimate.
+};
+
+// The class is thread-safe. Only the owner of a batch may pass it in.
+class CommandRecorder {
+ public:
+  class Scope;
+  using OnSlow = std::function<void(const commands::Command& command, const SessionState& session,
+                                    commands::Args args, const CallSize& size)>;
+
+  // The collaborators must outlive the recorder. `on_slow` gets the calls that reach a threshold.
+  CommandRecorder(Stats* stats, pubsub::Monitors* monitors, acl::AclLog* acl_log,
+                  acl::AuditLog* audit, Clock* clock, OnSlow on_slow);
+  ~CommandRecorder();
+  CommandRecorder(const CommandRecorder&) = delete;
+  CommandRecorder& operator=(const CommandRecorder&) = delete;
+
+  // Answers a request with an error instead of running it. Inside MULTI, this makes EXEC fail. A
+  // rejected EXEC discards its transaction and wraps the error in EXECABORT.
+  Step Reject(Batch& batch, Request& request, std::string_view error);
+  // Works like Reject, but never wraps the error, because clients route by its code.
+  Step RejectVerbatim(Batch& batch, Request& request, std::string_view error);
+  // Reports a missing permission. The caller then rejects the call. `sent` is the client's current
+  // request: the call's own command, or the EXEC of its transaction.
+  void LogDenied(const SessionState& session, const commands::Command& sent, const Call& call,
+                 const acl::Denied& denied, bool in_multi);
+  // Reports that the client's certificate has logged `user` in, or names no enabled user.
+  void NoteCertificateLogin(const SessionState& session, const std::string& user, bool accepted);
+  // Reports a queued call that EXEC answers with `error` instead of running it.
+  void NoteSkipped(const SessionState& session, const Call& call, std::string_view error);
+  // Reports the requests of a pass whose proposal has failed, or has an unknown outcome.
+  void NoteFailedPass(const Batch& batch, std::string_view error, bool unknown) const;
+
+  // Shows a call to MONITOR although it does not run now. A call that blocks is not shown again
+  // when it runs.
+  void Show(const Batch& batch, const Call& call);
+  bool monitored() const { return monitors_->any(); }
+
+  void SetThresholds(const CallSize& least);
+  // Returns the counters of the calling thread.
+  StatsBlock& counters() { return stats_->Local(); }
+
+ private:
+  static void OnScriptCommand(const commands::ScriptCommand& nested);
+  Step AnswerRejected(Batch& batch, Request& request, std::string_view error);
+  void AuditRejected(const Batch& batch, const Request& request, std::string_view error) const;
+  void AddToAclLog(const SessionState& session, const commands::Command& command,
+                   const acl::Denied& denied, acl::AclContext context);
+  bool ReachesThreshold(const CallSize& size) const;
+
+  Stats* const stats_;
+  pubsub::Monitors* const monitors_;
+  acl::AclLog* const acl_log_;
+  const CallAuditor auditor_;
+  Clock* const clock_;
+  const OnSlow on_slow_;
+  std::atomic<int64_t> slow_ns_{std::numeric_limits<int64_t>::max()};
+  std::atomic<int64_t> large_request_bytes_{std::numeric_limits<int64_t>::max()};
+  std::atomic<int64_t> large_reply_bytes_{std::numeric_limits<int64_t>::max()};
+};
+
+// Surrounds one attempt to run a call, in any context. An attempt that ends without Finish is not
+// reported, so it may be repeated.
+class CommandRecorder::Scope {
+ public:
+  // The call will append its reply to `replies`.
+  Scope(CommandRecorder* recorder, Batch& batch, const Call& call, const std::string& replies)
+      : recorder_(recorder),
+        batch_(batch),
+        call_(call),
+        replies_(replies),
+        begin_(replies.size()),
+        deferred_before_(batch.outcome.deferred.bytes()) {
+    if (call.command.Is(commands::kScript) || call.command.Is(commands::Special::kOnce))
+      BeginScript();
+  }
+  ~Scope() {
+    if (script_ != nullptr) EndScript();
+  }
+  Scope(const Scope&) = delete;
+  Scope& operator=(const Scope&) = delete;
+
+  // Notes a part of the reply that is neither in `replies` nor in the batch's deferred reply.
+  void NoteUnwritten(size_t bytes) { unwritten_bytes_ = bytes; }
+  // Notes the commands that the call runs, if it is EXEC. They must outlive the scope.
+  void NoteQueue(const QueuedCommands* queue) { queue_ = queue; }
+
+  // Reports the call. Its duration is the time since the batch's previous call finished.
+  // `log_index` is the entry that holds the call, or 0.
+  void Finish(uint64_t log_index = 0);
+
+ private:
+  friend class CommandRecorder;
+
+  struct SlowCall {
+    const commands::Command* command;
+    std::vector<std::string> args;
+    CallSize size;
+  };
+  // The commands of a script are reported together with the script, whose attempt may be repeated.
+  struct NestedCommands {
+    Scope* outer = nullptr;
+    std::vector<connection::PushMessage> monitor_lines;
+    std::vector<acl::Denied> denials;
+    std::vector<SlowCall> slow_calls;
+    std::vector<acl::AuditCall> audited;
+    std::string last_error;  // Not counted again if the script returns it.
+    uint64_t commands = 0;
+  };
+
+  void BeginScript();
+  void EndScript();
+  void AddNested(const commands::ScriptCommand& nested);
+  void ReportSize(int64_t elapsed_ns);
+  void CountForSlot(const CallSize& size) const;
+
+  CommandRecorder* const recorder_;
+  Batch& batch_;
+  Call call_;
+  const std::string& replies_;
+  const size_t begin_;
+  const size_t deferred_before_;
+  size_t unwritten_bytes_ = 0;
+  const QueuedCommands* queue_ = nullptr;
+  std::unique_ptr<NestedCommands> script_;  // Null unless the call may run a script.
+};
+
+}  // namespace kiwi::request

@@ -1,0 +1,222 @@
+#include "request/dispatcher.h"
+
+#include <algorithm>
+#include <span>
+#include <utility>
+#include <vector>
+
+#include "request/batch.h"
+#include "request/breaker.h"
+#include "request/command_kind.h"
+#include "request/session_state.h"
+
+namespace kiwi::request {
+
+using runtime::Affinity;
+using runtime::Priority;
+
+// --- backpressure ---
+
+void Pauses::End(int64_t since_ns, int64_t now_ns) {
+  const int64_t us = std::max<int64_t>(0, now_ns - since_ns) / 1000;
+  began_us_.fetch_sub(since_ns / 1000, kRelaxed);
+  now_.fetch_sub(1, kRelaxed);
+  ended_us_.fetch_add(us, kRelaxed);
+  const auto bound = std::lower_bound(kPauseBoundsMs.begin(), kPauseBoundsMs.end(), us,
+                                      [](int64_t ms, int64_t v) { return ms * 1000 < v; });
+  buckets_[static_cast<size_t>(bound - kPauseBoundsMs.begin())].fetch_add(1, kRelaxed);
+  int64_t longest = longest_us_.load(kRelaxed);
+  while (us > longest && !longest_us_.compare_exchange_weak(longest, us, kRelaxed)) {
+  }
+}
+
+// The two counters are not updated atomically together, so the result is clamped at 0.
+int64_t Pauses::current_us(int64_t now_ns) const {
+  const auto count = static_cast<int64_t>(now_.load(kRelaxed));
+  return std::max<int64_t>(0, count * (now_ns / 1000) - began_us_.load(kRelaxed));
+}
+
+std::array<uint64_t, kPauseBuckets> Pauses::histogram() const {
+  std::array<uint64_t, kPauseBuckets> counts = {};
+  for (size_t i = 0; i < kPauseBuckets; ++i) counts[i] = buckets_[i].load(kRelaxed);
+  return counts;
+}
+
+// --- prefetching ---
+
+bool UpcomingKeys::Add(const keyspace::Keyspace& keyspace, int db, const Request& request,
+                       commands::Args args) {
+  if (count_ == keys_.size() || request.command == nullptr ||
+      request.command->spec->keys.first != 1 || args.size() < 2) {
+    return false;
+  }
+  keys_[count_++] = {.hashes = keyspace::Prefetch::HashesOf(keyspace, args[1],
+                                                            ElementHint(*request.command, args)),
+                     .slot = KeySlot(args[1]),
+                     .db = db};
+  return true;
+}
+
+void UpcomingKeys::AddElement(const keyspace::Keyspace& keyspace, std::string_view element) {
+  if (count_ == keys_.size()) return;
+  keys_[count_] = keys_[count_ - 1];
+  keys_[count_++].hashes.element = keyspace::Prefetch::HashOfElement(keyspace, element);
+}
+
+void UpcomingKeys::Prefetch(keyspace::Keyspace& keyspace) {
+  const size_t count = std::exchange(count_, 0);
+  if (count < 2) return;
+  constexpr size_t kTogether = keyspace::Prefetch::kKeysMax;
+  for (size_t begin = 0; begin < count; begin += kTogether) {
+    const std::span group = std::span(keys_).subspan(begin, std::min(kTogether, count - begin));
+    keyspace::StripeSet stripes;
+    for (const Key& key : group) stripes.AddSlot(key.slot);
+    const keyspace::StripeLock lock(keyspace, stripes, keyspace::LockMode::kSharedBriefly,
+                                    MayBlock::kNo);
+    if (!lock.held()) continue;
+    keyspace::Prefetch prefetch(keyspace);
+    for (const Key& key : group) prefetch.Add(key.db, key.slot, key.hashes);
+    prefetch.Run();
+  }
+}
+
+// --- the state of a net loop ---
+
+LoopState::~LoopState() {
+  backpressure_->delayed.Add(delayed_);
+  backpressure_->others.Add(others_);
+}
+
+void LoopState::Add(Member* session) { sessions_[session->id()] = session; }
+
+void LoopState::Remove(const Member& session) { sessions_.erase(session.id()); }
+
+void LoopState::CloseSession(uint64_t id, std::string_view reason) {
+  const auto found = sessions_.find(id);
+  if (found != sessions_.end()) found->second->CloseSoon(reason);
+}
+
+void LoopState::Tick(int64_t now_ms) {
+  std::vector<Member*> sessions;  // Iterate over a copy, because a tick may close sessions.
+  sessions.reserve(sessions_.size());
+  for (const auto& [id, session] : sessions_) sessions.push_back(session);
+  for (Member* session : sessions) session->Tick(now_ms);
+}
+
+void LoopState::ResubmitWaiting() {
+  // Sessions that a new pause holds back go to the end of the queue, and wait for the next call.
+  for (size_t n = waiting_.size(); n > 0 && !waiting_.empty(); --n) {
+    waiting_.front()->Resubmit();
+  }
+}
+
+void LoopState::CountResponse(uint64_t ns) {
+  response_ns_.store(response_ns_.load(std::memory_order_relaxed) + ns, std::memory_order_relaxed);
+  responses_.store(responses_.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed);
+}
+
+int64_t LoopState::TakeResponseUs() {
+  const uint64_t responses = responses_.load(std::memory_order_relaxed);
+  const uint64_t ns = response_ns_.load(std::memory_order_relaxed);
+  const uint64_t count = responses - seen_responses_;
+  const uint64_t spent = ns - seen_response_ns_;
+  seen_responses_ = responses;
+  seen_response_ns_ = ns;
+  return count == 0 ? -1 : static_cast<int64_t>(spent / count / 1000);
+}
+
+int64_t LoopState::TakeDelayUs() {
+  const net::LoopStats stats = loop_->stats();
+  const uint64_t events = stats.reads + stats.tasks;
+  const bool idle = events == seen_events_;
+  seen_events_ = events;
+  // The smoothed value of an idle loop is stale. busy_us shows a long iteration immediately.
+  return std::max(loop_->busy_us(), idle ? 0 : loop_->iteration_us());
+}
+
+// --- the dispatcher ---
+
+SubmitResult Dispatcher::Submit(Batch& batch) {
+  // A batch with deferred replies was admitted earlier, and still counts as in flight.
+  if (batch.outcome.deferred.pending()) {
+    Resume(batch);
+    return {};
+  }
+  if (Holds(batch)) return {.paused = true};
+  if (batch.requests.on_keyspace() && !breaker_.all_closed()) [[unlikely]]
+    AskBreaker(batch);
+  under_way_.fetch_add(1, std::memory_order_relaxed);
+  const Affinity affinity = AffinityOf(batch);
+  if (batch.submission.refused) {
+    PushWithoutWaiting(batch, affinity);
+    return {};
+  }
+  // Fast batches wait for the end of the loop's iteration, so a worker would overtake them.
+  if (affinity == Affinity::kWorkerOnly && channel_.TryPushBehindFast(&batch, batch.priority()))
+    return {};
+  return {.ticket = channel_.Push(&batch, batch.priority(), affinity)};
+}
+
+bool Dispatcher::Withdraw(runtime::WaitTicket ticket, Priority priority) {
+  if (ticket == runtime::kDidNotWait || !channel_.Withdraw(ticket, priority)) return false;
+  OnBatchBack();
+  return true;
+}
+
+void Dispatcher::PushWithoutWaiting(Batch& batch, Affinity affinity) {
+  if (channel_.TryPush(&batch, batch.priority(), affinity)) return;
+  channel_.Push(&batch, Priority::kCritical, affinity);
+}
+
+// The loop answers refused requests itself, so they wait neither for a worker nor for a full level.
+void Dispatcher::AskBreaker(Batch& batch) {
+  const auto admission =
+      breaker_.Admit(batch.priority(), batch.submission.judged, batch.submission.since_ns);
+  batch.submission.refused = admission.verdict == runtime::CircuitBreaker::Verdict::kRefused;
+  batch.submission.probe = admission.verdict == runtime::CircuitBreaker::Verdict::kProbe;
+  batch.watched.probe = admission.probe;
+}
+
+void Dispatcher::Resume(Batch& batch) {
+  const Affinity affinity = AffinityOf(batch);
+  if (affinity == Affinity::kWorkerOnly) {
+    channel_.Push(&batch, batch.priority(), affinity);
+    return;
+  }
+  net::Loop& home = batch.session().loop();
+  const net::LoopHold hold(home);
+  PushWithoutWaiting(batch, affinity);
+  home.Wake();
+}
+
+Affinity Dispatcher::AffinityOf(const Batch& batch) const {
+  if (batch.submission.refused && !batch.requests.own_pace()) [[unlikely]]
+    return Affinity::kAny;
+  return inline_execution() && !batch.needs_worker() ? Affinity::kAny : Affinity::kWorkerOnly;
+}
+
+void Dispatcher::Pause(commands::PauseMode mode, int64_t until_ms) {
+  // As in Redis, another CLIENT PAUSE can only make the pause stricter or longer.
+  pause_all_ = pause_all_ || mode == commands::PauseMode::kAll;
+  pause_until_ms_ = std::max(pause_until_ms_.load(), until_ms);
+}
+
+// A request that has waited may end during a pause. BlockingController keeps it from writing.
+bool Dispatcher::Holds(const Batch& batch) const {
+  return paused() && !batch.next_has_blocked() && !batch.pass.awaited_replicas &&
+         (pause_all_.load(std::memory_order_relaxed) || batch.MayReplicate());
+}
+
+void Dispatcher::Unpause() {
+  pause_until_ms_ = 0;
+  pause_all_ = false;
+  loops_.ForEachLoop([](net::Loop& loop) {
+    loop.PostFunction([&loop] { LoopState::Of(loop).ResubmitWaiting(); });
+  });
+}
+
+void Dispatcher::EndPauseInTime(int64_t now_ms) {
+  if (const int64_t until = pause_until_ms_.load(); until != 0 && now_ms >= until) Unpause();
+}
+
+}  // namespace kiwi::request

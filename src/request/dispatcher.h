@@ -1,0 +1,286 @@
+// The dispatcher passes batches through the priority channel to the threads that run them. It asks
+// the circuit breaker, holds batches back during CLIENT PAUSE, and tells paused sessions when to
+// submit again. LoopState is its counterpart on each net loop.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <list>
+#include <string_view>
+#include <unordered_map>
+
+#include "commands/views/clients_view.h"
+#include "keyspace/keyspace.h"
+#include "keyspace/prefetch.h"
+#include "net/loop.h"
+#include "net/loop_pool.h"
+#include "request/breaker.h"
+#include "runtime/priority_channel.h"
+
+namespace kiwi::request {
+
+class Batch;
+struct Request;
+
+// --- backpressure ---
+//
+// Counts how often and how long the server stopped reading sockets, and the added latency. There
+// are two causes: a full priority level in the channel, and a client that does not read its
+// replies.
+
+// Upper bounds of the histogram of pause durations. An extra bucket holds longer pauses.
+inline constexpr std::array<int64_t, 5> kPauseBoundsMs = {1, 10, 100, 1'000, 10'000};
+inline constexpr size_t kPauseBuckets = kPauseBoundsMs.size() + 1;
+
+// Counts the pauses of one cause across all loops. The class is thread-safe, and each pause updates
+// it twice. Times are monotonic.
+class Pauses {
+ public:
+  void Begin(int64_t now_ns) {
+    events_.fetch_add(1, kRelaxed);
+    now_.fetch_add(1, kRelaxed);
+    began_us_.fetch_add(now_ns / 1000, kRelaxed);
+  }
+  void End(int64_t since_ns, int64_t now_ns);
+
+  uint64_t events() const { return events_.load(kRelaxed); }
+  size_t now() const { return now_.load(kRelaxed); }
+  // The total duration of the ended pauses, and of the ongoing ones.
+  int64_t ended_us() const { return ended_us_.load(kRelaxed); }
+  int64_t current_us(int64_t now_ns) const;
+  // The maximum and the histogram cover only pauses that have ended.
+  int64_t longest_us() const { return longest_us_.load(kRelaxed); }
+  std::array<uint64_t, kPauseBuckets> histogram() const;
+
+ private:
+  static constexpr auto kRelaxed = std::memory_order_relaxed;
+
+  std::atomic<uint64_t> events_{0};
+  std::atomic<size_t> now_{0};
+  std::atomic<int64_t> began_us_{0};  // The sum of the start times of the ongoing pauses.
+  std::atomic<int64_t> ended_us_{0};
+  std::atomic<int64_t> longest_us_{0};
+  std::array<std::atomic<uint64_t>, kPauseBuckets> buckets_{};
+};
+
+// Sums the latency of batches from submission to their replies. Only one thread may call Add(ns),
+// but any thread may read.
+class LatencySum {
+ public:
+  void Add(int64_t ns) {
+    ns_.store(ns_.load(kRelaxed) + static_cast<uint64_t>(ns), kRelaxed);
+    count_.store(count_.load(kRelaxed) + 1, kRelaxed);
+  }
+  void Add(const LatencySum& other) {
+    ns_.fetch_add(other.ns(), kRelaxed);
+    count_.fetch_add(other.count(), kRelaxed);
+  }
+  uint64_t ns() const { return ns_.load(kRelaxed); }
+  uint64_t count() const { return count_.load(kRelaxed); }
+  int64_t mean_us() const { return count() == 0 ? 0 : static_cast<int64_t>(ns() / count() / 1000); }
+
+ private:
+  static constexpr auto kRelaxed = std::memory_order_relaxed;
+  std::atomic<uint64_t> ns_{0};
+  std::atomic<uint64_t> count_{0};
+};
+
+// The mean latency of the batches that backpressure delayed, and of all others.
+struct BatchLatencies {
+  uint64_t delayed_count = 0;
+  int64_t delayed_mean_us = 0;
+  int64_t others_mean_us = 0;
+};
+
+struct Backpressure {
+  Pauses full;                              // A priority level of the channel was full.
+  Pauses unread;                            // A client left too many replies unread.
+  std::atomic<size_t> waiting_requests{0};  // Requests that a full level holds back.
+  // Bytes of input buffered for clients that must read their replies first.
+  std::atomic<int64_t> read_ahead{0};
+  // Latencies of the loops that have ended. LoopState has those of running loops.
+  LatencySum delayed;  // Batches that waited for room in their level.
+  LatencySum others;
+};
+
+// --- prefetching ---
+//
+// Collects keys that are about to be looked up, and prefetches them together (keyspace/prefetch.h).
+// Separate lookups would each stall on four or more cache misses.
+
+// The class is not thread-safe.
+class UpcomingKeys {
+ public:
+  // Adds the request's first key. Returns false if args[1] is not a key or the collection is full.
+  bool Add(const keyspace::Keyspace& keyspace, int db, const Request& request, commands::Args args);
+  // Adds a further element of the key that was added last.
+  void AddElement(const keyspace::Keyspace& keyspace, std::string_view element);
+  // Prefetches the keys whose stripes are not locked, and empties the collection.
+  void Prefetch(keyspace::Keyspace& keyspace);
+
+ private:
+  struct Key {
+    keyspace::Prefetch::Hashes hashes;
+    uint16_t slot;
+    int db;
+  };
+
+  size_t count_ = 0;
+  std::array<Key, 128> keys_;
+};
+
+// --- the state of a net loop ---
+//
+// The sessions of one net loop share a LoopState: the list of sessions, the
+// queue of sessions that CLIENT PAUSE holds back, latencies, and the batches that the circuit
+// breaker watches. The loop holds it as its context.
+
+// Only the loop's thread may call the methods, except where noted.
+class LoopState {
+ public:
+  // The loop calls its sessions through this interface.
+  class Member {
+   public:
+    virtual ~Member() = default;
+    virtual uint64_t id() const = 0;
+    // Tells a waiting session that the pause has ended.
+    virtual void Resubmit() = 0;
+    // Called once a second.
+    virtual void Tick(int64_t now_ms) = 0;
+    // Closes the connection, for CLIENT KILL or shutdown.
+    virtual void CloseSoon(std::string_view reason) = 0;
+  };
+
+  using WaitTicket = std::list<Member*>::iterator;
+
+  // The arguments must outlive this object.
+  LoopState(net::Loop* loop, Backpressure* backpressure, Breaker* breaker)
+      : loop_(loop), backpressure_(backpressure), watch_(breaker) {}
+  ~LoopState();
+  // Returns the state of a loop of the server's pool. Any thread may call this.
+  static LoopState& Of(net::Loop& loop) { return *static_cast<LoopState*>(loop.context()); }
+  net::Loop& loop() const { return *loop_; }
+
+  void Add(Member* session);
+  void Remove(const Member& session);
+  // Closes the session if it belongs to this loop.
+  void CloseSession(uint64_t id, std::string_view reason);
+  void Tick(int64_t now_ms);
+
+  // Queues a session, in order of arrival, until ResubmitWaiting calls it or StopWaiting removes
+  // it.
+  WaitTicket Wait(Member* session) { return waiting_.insert(waiting_.end(), session); }
+  void StopWaiting(WaitTicket ticket) { waiting_.erase(ticket); }
+  void ResubmitWaiting();
+
+  // Records the time from dequeuing a batch until its replies were ready.
+  void CountResponse(uint64_t ns);
+  // Records the time from submitting a batch until its replies were ready. `delayed` is true if it
+  // waited for room in the channel.
+  void CountLatency(int64_t ns, bool delayed) { (delayed ? delayed_ : others_).Add(ns); }
+  BreakerWatch& watch() { return watch_; }
+  UpcomingKeys& upcoming_keys() { return upcoming_keys_; }
+
+  // Any thread may read these sums.
+  const LatencySum& latency_delayed() const { return delayed_; }
+  const LatencySum& latency_of_others() const { return others_; }
+
+  // Returns the mean response time since the last call, or -1 if no timed batch has finished. Only
+  // one thread may call this and TakeDelayUs, but it need not be the loop's.
+  int64_t TakeResponseUs();
+  // Returns how long the loop keeps clients waiting, or 0 if it has been idle since the last call.
+  int64_t TakeDelayUs();
+
+ private:
+  net::Loop* const loop_;
+  Backpressure* const backpressure_;
+  std::unordered_map<uint64_t, Member*> sessions_;
+  std::list<Member*> waiting_;
+  BreakerWatch watch_;
+  UpcomingKeys upcoming_keys_;
+  LatencySum delayed_;
+  LatencySum others_;
+
+  std::atomic<uint64_t> response_ns_{0};
+  std::atomic<uint64_t> responses_{0};
+
+  // Used only by the thread that calls TakeResponseUs and TakeDelayUs.
+  uint64_t seen_response_ns_ = 0;
+  uint64_t seen_responses_ = 0;
+  uint64_t seen_events_ = 0;
+};
+
+// --- the dispatcher ---
+
+struct SubmitResult {
+  bool paused = false;                                // CLIENT PAUSE holds the batch back.
+  runtime::WaitTicket ticket = runtime::kDidNotWait;  // Set if the batch's level was full.
+};
+
+// The class is thread-safe.
+class Dispatcher {
+ public:
+  // The arguments must outlive all submitted batches.
+  Dispatcher(runtime::PriorityChannel* channel, Breaker* breaker, net::LoopPool* loops)
+      : channel_(*channel), breaker_(*breaker), loops_(*loops) {}
+
+  // --- sessions ---
+  // Takes ownership of the batch and queues it, or lets it wait for room. If the result is
+  // `paused`, the session keeps the batch and submits it again when its loop says so.
+  SubmitResult Submit(Batch& batch);
+  // Gives a batch that still waits for room back to its session. Returns false if it is too late.
+  bool Withdraw(runtime::WaitTicket ticket, runtime::Priority priority);
+  // Queues a batch that continues. If its level is full, a fast batch goes into Critical, and a
+  // slow one waits for room.
+  void Resume(Batch& batch);
+  // Notes that a submitted batch is back in its session with all replies written.
+  void OnBatchBack() { under_way_.fetch_sub(1, std::memory_order_relaxed); }
+  // Returns the number of batches that were submitted and are not back yet.
+  size_t under_way() const { return under_way_.load(); }
+
+  // --- CLIENT PAUSE ---
+  // Holds back all requests, or only those that write, until Unpause or the monotonic time
+  // `until_ms`.
+  void Pause(commands::PauseMode mode, int64_t until_ms);
+  void Unpause();
+  // Ends a pause whose time is over. Call this several times a second.
+  void EndPauseInTime(int64_t now_ms);
+  // Returns true during a pause. This node then neither deletes expired keys nor evicts keys.
+  bool paused() const { return pause_until_ms_.load(std::memory_order_relaxed) != 0; }
+  // The end and the mode of the current pause, if there is one.
+  int64_t pause_until_ms() const { return pause_until_ms_; }
+  commands::PauseMode pause_mode() const {
+    return pause_all_ ? commands::PauseMode::kAll : commands::PauseMode::kWrites;
+  }
+  // Returns true if the batch's next request must wait for the end of a pause. The caller owns the
+  // batch.
+  bool Holds(const Batch& batch) const;
+
+  // Returns true if tasks that only workers may run are queued.
+  bool workers_have_more() const { return channel_.worker_only_depth() > 0; }
+
+  // With inline execution, net loops run batches of fast commands themselves.
+  void SetInlineExecution(bool on) { inline_execution_ = on; }
+  bool inline_execution() const { return inline_execution_.load(std::memory_order_relaxed); }
+  // Stops sessions from starting new batches, for shutdown.
+  void Drain() { draining_ = true; }
+  bool draining() const { return draining_.load(std::memory_order_relaxed); }
+
+ private:
+  void AskBreaker(Batch& batch);
+  void PushWithoutWaiting(Batch& batch, runtime::Affinity affinity);
+  runtime::Affinity AffinityOf(const Batch& batch) const;
+
+  runtime::PriorityChannel& channel_;
+  Breaker& breaker_;
+  net::LoopPool& loops_;
+  std::atomic<size_t> under_way_{0};
+  std::atomic<bool> inline_execution_{true};
+  std::atomic<bool> draining_{false};
+  std::atomic<int64_t> pause_until_ms_{0};  // 0 while there is no pause.
+  std::atomic<bool> pause_all_{false};
+};
+
+}  // namespace kiwi::request

@@ -1,0 +1,897 @@
+#include "request/engine.h"
+
+#include <algorithm>
+#include <chrono>
+#include <cstdio>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <thread>
+#include <utility>
+#include <vector>
+
+#include "acl/users.h"
+#include "base/log.h"
+#include "base/random.h"
+#include "commands/cluster/shared_state.h"
+#include "datadir/small_file.h"
+#include "datadir/state_store.h"
+#include "identity/admission.h"
+#include "keyspace/checkpoint_file.h"
+#include "keyspace/checkpoint_loader.h"
+#include "raft/core/confchange.h"
+#include "raft/node/entry_codec.h"
+#include "raft/storage/segment_log.h"
+#include "request/applier.h"
+#include "storage/crypt/sealed_files.h"
+#include "storage/fs/filesystem.h"
+
+namespace kiwi::request {
+
+namespace {
+
+constexpr int64_t kAdviceIntervalNs = 10'000'000'000;
+// The log is compacted in whole segments, so each checkpoint interval should span a few of them.
+constexpr uint64_t kSegmentBytesMin = 1 << 20;
+constexpr uint64_t kSegmentBytesMax = 16 << 20;
+constexpr uint64_t kSegmentsPerCheckpoint = 4;
+// A log that resumes takes two segments of the reserve. The rest is for a checkpoint.
+constexpr uint64_t kSegmentsPerReserve = 4;
+// A checkpoint is written and read in order, so its database needs little memory.
+constexpr size_t kStateBufferBytes = 16 << 20;
+constexpr size_t kStateCacheBytes = 4 << 20;
+// A record counts as hung once its CPU time exceeds the sum of these terms. The slowest unit of
+// work takes 25 ns, and a command may read all data without being charged for it.
+constexpr double kHangNsMin = 5e9;
+constexpr double kHangNsPerWork = 60;
+constexpr double kHangNsPerByte = 50;
+
+// The keyspace that LeaveMemory leaks. The pointer keeps leak checkers quiet, and is volatile so
+// that the compiler keeps the stores.
+const keyspace::Keyspace* volatile g_left_keyspace = nullptr;
+
+uint64_t ReserveBytesOf(const EngineOptions& options) {
+  return datadir::ReserveBytes(options.log_dir.empty() ? options.dir : options.log_dir,
+                               options.log_buffer_bytes);
+}
+
+// The entry has no timestamp, because earlier entries that are not applied yet may change the
+// clock's offset.
+raft::Payload EncodeFirstEntry(const identity::Ticket& ticket) {
+  if (ticket.commands.empty()) return nullptr;
+  auto data = std::make_shared<std::string>();
+  raft::AppendEnvelope({.time = {}}, data.get());
+  for (const std::vector<std::string>& command : ticket.commands) {
+    raft::AppendCommand(/*db=*/0, std::vector<std::string_view>(command.begin(), command.end()),
+                        data.get());
+  }
+  return data;
+}
+
+// Returns true if the ticket continues the disk's log. The log of the engine `memory` does not
+// survive the restart, so such a donor stages its data.
+bool KeepsLog(const datadir::Identity& identity, bool persistent) {
+  return persistent && identity.keeps_log();
+}
+
+std::string EncodeUsers(keyspace::Keyspace& keyspace) {
+  const keyspace::StripeLock lock(keyspace, keyspace::StripeSet::Of(0),
+                                  keyspace::LockMode::kShared);
+  return commands::EncodeUsers(keyspace.records());
+}
+
+}  // namespace
+
+raft::OpenLogOptions LogOptionsOf(const EngineOptions& options) {
+  raft::OpenLogOptions log;
+  log.backend.name = options.log_engine;
+  log.backend.path = options.log_dir.empty() ? options.dir + "/log" : options.log_dir;
+  log.backend.profile = storage::Profile::kLog;
+  const uint64_t reserve_bytes = ReserveBytesOf(options);
+  log.backend.write_buffer_bytes = std::min<uint64_t>(options.log_buffer_bytes, reserve_bytes);
+  log.backend.block_cache_bytes = 1 << 20;  // Entries are read only once, at startup.
+  log.backend.max_open_files = options.max_open_files;
+  log.backend.background_threads = options.background_threads;
+  log.backend.fault_fs = options.fault_fs;
+  log.cache_bytes = options.log_cache_bytes;
+  log.keys = options.keys;
+  log.segment_bytes =
+      std::clamp(std::min(options.node.checkpoints.growth_bytes / kSegmentsPerCheckpoint,
+                          reserve_bytes / kSegmentsPerReserve),
+                 kSegmentBytesMin, kSegmentBytesMax);
+  return log;
+}
+
+datadir::StateOptions StateOptionsOf(const EngineOptions& options, uint64_t incarnation) {
+  datadir::StateOptions state{.data_dir = options.dir,
+                              .in_memory = options.log_engine == "memory",
+                              .fault_fs = options.fault_fs,
+                              .keys = options.keys,
+                              .owner = incarnation};
+  if (state.in_memory || options.log_engine == raft::kSegmentsEngine) return state;
+  storage::BackendOptions& backend = state.backend.emplace();
+  backend.name = options.log_engine;
+  backend.write_buffer_bytes = kStateBufferBytes;
+  backend.block_cache_bytes = kStateCacheBytes;
+  backend.max_open_files = options.max_open_files / 2;  // A state holds two checkpoints at times.
+  backend.background_threads = options.background_threads;
+  return state;
+}
+
+datadir::DataPlace PlaceOf(const EngineOptions& options) {
+  return {.dir = options.dir,
+          .log_path = LogOptionsOf(options).backend.path,
+          .log_engine = options.log_engine,
+          .node_id = options.node.core.id,
+          .keys = options.keys};
+}
+
+Engine::Engine(const EngineOptions& options, Clock* clock)
+    : dir_(options.dir),
+      log_path_(PlaceOf(options).log_path),
+      keys_(options.keys),
+      clock_(clock),
+      configured_id_(options.self.id != raft::kNoNode ? options.self.id : options.node.core.id),
+      feature_level_(options.node.feature_level),
+      staged_(dir_, keys_),
+      persistent_(options.log_engine != "memory") {}
+
+Result<std::unique_ptr<Engine>> Engine::Open(EngineOptions options, Clock* clock) {
+  KIWI_ASSIGN_OR_RETURN(auto lock, datadir::LockDataDir(options.dir));
+  std::unique_ptr<Engine> engine(new Engine(options, clock));
+  Status opened = engine->ChooseIdentity(options);
+  if (opened.ok()) {
+    const bool blank = !engine->identity_.pending && datadir::IsBlank(PlaceOf(options));
+    opened = blank ? engine->OpenEmpty(&options, nullptr) : engine->OpenData(options);
+  }
+  if (!opened.ok()) {
+    const std::optional<datadir::Damage> damage = engine->FindDamage(options, opened);
+    if (!damage) return opened;
+    const datadir::Identity identity = engine->identity_;
+    engine.reset(new Engine(options, clock));                    // This closes all files.
+    if (options.fault_fs != nullptr) options.fault_fs->Crash();  // Resets its list of open files.
+    engine->identity_ = identity;
+    bool repairs = identity.ticket && !identity.pending && identity.barred_by == 0 &&
+                   damage->error.code() == StatusCode::kCorruption;
+    if (repairs) {
+      KIWI_ASSIGN_OR_RETURN(repairs, datadir::BeginRepair(PlaceOf(options), *damage));
+    }
+    KIWI_RETURN_IF_ERROR(repairs ? engine->OpenData(options)
+                                 : engine->OpenEmpty(&options, &*damage));
+  }
+  engine->lock_ = std::move(lock);
+  engine->CreateNode(options);
+  if (engine->repairing()) KIWI_RETURN_IF_ERROR(engine->LoadSpared());
+  if (const std::vector<storage::KeyId> needed = engine->needed_keys(); needed.size() > 1) {
+    KIWI_LOG(kWarn, "the data need several keys until kiwi-ctl rotate-key has finished keys={}",
+             storage::KeyNames(needed));
+  }
+  if (!opened.ok()) ++engine->node_->damage().found;
+  return engine;
+}
+
+// Reads the identity file. A directory without data gets a new identity, even if an old file is
+// left.
+Status Engine::ChooseIdentity(const EngineOptions& options) {
+  const datadir::DataPlace place = PlaceOf(options);
+  const Result<datadir::Identity> stored = datadir::ReadIdentity(dir_, keys_);
+  // If only the encryption key is missing, keep the ticket for a start that has the key.
+  if (stored.status().code() == StatusCode::kConfig) return stored.status();
+  if (stored.ok()) identity_ = *stored;
+  if (identity_.pending && !KeepsLog(identity_, persistent_))
+    return datadir::ClearForTicket(place, identity_);
+  if (!datadir::IsBlank(place)) {
+    if (identity_.ticket) return {};
+    // A wrong option is the likelier cause, and ClaimData names it.
+    KIWI_RETURN_IF_ERROR(datadir::ClaimData(place).status());
+    KIWI_RETURN_IF_ERROR(stored.status());
+    return {StatusCode::kCorruption,
+            dir_ + "/" + datadir::kIdentityFileName +
+                " is missing; kiwi-ctl salvage makes a backup of the other files"};
+  }
+  const auto entropy = [] { return EntropySeed(); };
+  if (identity_.ticket || identity_.disk == 0) identity_ = {.disk = identity::NewId(entropy)};
+  const Result<std::string> staged = staged_.Name(feature_level_);
+  KIWI_RETURN_IF_ERROR(staged.status().WithContext(staged_.path()));
+  staged_name_ = *staged;
+  // A clone with cluster-enabled waits for an operator, because it could be sent clients of the
+  // original.
+  if (options.self.raft_port == 0 && (staged_name_.empty() || !options.cluster_enabled)) {
+    identity::NodeView self{.self = options.self, .staged = staged_name_};
+    self.self.id = options.node.core.id;
+    self.self.incarnation = identity_.disk;
+    const identity::Surveyed alone[] = {{.view = self}};
+    KIWI_ASSIGN_OR_RETURN(const identity::Ticket record,
+                          identity::PlanFounding(alone, 0, 1, entropy));
+    identity_ = datadir::IdentityFor(self, configured_id_, record);
+  }
+  if (!persistent_ || (stored.ok() && identity_ == *stored)) return {};
+  return datadir::WriteIdentity(dir_, identity_, keys_);
+}
+
+Status Engine::OpenData(const EngineOptions& options) {
+  KIWI_RETURN_IF_ERROR(ClaimDirectory(options));
+  KIWI_RETURN_IF_ERROR(OpenLog(options));
+  suspect_ = Suspect::kState;
+  KIWI_RETURN_IF_ERROR(OpenState(options));
+  KIWI_RETURN_IF_ERROR(MarkRun(options));
+  const int64_t start_ns = clock_->MonotonicNs();
+  KIWI_RETURN_IF_ERROR(Load(options));
+  KIWI_RETURN_IF_ERROR(datadir::CompleteDataLabel(PlaceOf(options), &label_));
+  remembered_ = datadir::NewerMembership(remembered_, initial_.membership);
+  if (std::exchange(identity_.pending, false)) KIWI_RETURN_IF_ERROR(SetIdentity(identity()));
+  KIWI_LOG(kInfo, "state loaded applied={} ms={}", applied_index_,
+           (clock_->MonotonicNs() - start_ns) / 1'000'000);
+  if (label_.repairing && initial_.membership.voters.empty()) {
+    datadir::StateOptions quarantined = StateOptionsOf(options, identity_.disk);
+    quarantined.data_dir = datadir::OldestQuarantine(dir_);
+    quarantined.fault_fs = nullptr;
+    FindRemnant(quarantined);
+    if (remnant_ && remnant_->meta.membership.generation != remembered_.generation)
+      remnant_.reset();
+  }
+  staged_name_.clear();
+  KIWI_RETURN_IF_ERROR(staged_.Remove());
+  if (!persistent_) return {};
+  for (const std::string& name : datadir::ListStateDirs(dir_)) {
+    if (name == store_->name()) continue;
+    KIWI_LOG(kInfo, "removing unreferenced state directory dir={}", name);
+    KIWI_RETURN_IF_ERROR(datadir::RemoveStateDir(dir_, name));
+  }
+  return {};
+}
+
+Status Engine::OpenEmpty(EngineOptions* options, const datadir::Damage* damage) {
+  identity::NodeView& disk = unopened_.emplace();
+  if (damage != nullptr) {
+    disk.disk = identity::Disk::kDamaged;
+    disk.damage = damage->error.message();
+    disk.membership = damage->membership;
+    if (identity_.disk == 0) {
+      const auto label = datadir::ReadDataLabel(dir_);
+      identity_.disk = label.ok() && *label ? (*label)->incarnation : EntropySeed() | 1;
+    }
+    KIWI_ASSIGN_OR_RETURN(summary_, datadir::ReadLogSummary(dir_, identity_.disk));
+    if (damage->in_log) FindRemnant(StateOptionsOf(*options, identity_.disk));
+    const raft::SnapshotMeta checkpoint = remnant_ ? remnant_->meta : raft::SnapshotMeta();
+    if (disk.membership.cluster_id == 0) {
+      const bool summarised = summary_.membership.generation >= checkpoint.membership.generation;
+      disk.membership = summarised
+                            ? datadir::NewerMembership(summary_.membership, checkpoint.membership)
+                            : checkpoint.membership;
+    }
+    remembered_ = disk.membership;
+  }
+  options->log_engine = "memory";
+  datadir::DataPlace place = PlaceOf(*options);
+  place.incarnation = identity_.disk;
+  label_ = datadir::NewDataLabel(place);
+  KIWI_RETURN_IF_ERROR(OpenLog(*options));
+  KIWI_RETURN_IF_ERROR(OpenState(*options));
+  return Load(*options);
+}
+
+// The newest state may be a snapshot that was about to be installed.
+void Engine::FindRemnant(const datadir::StateOptions& options) {
+  const auto read = [&options](const std::string& name) -> Result<Remnant> {
+    KIWI_ASSIGN_OR_RETURN(const auto store, datadir::StateStore::Open(options, name));
+    KIWI_RETURN_IF_ERROR(
+        datadir::VerifyCheckpoint(store->files(), [](uint64_t) { return Status(); }));
+    KIWI_ASSIGN_OR_RETURN(const auto file, keyspace::CheckpointFile::Open(store->files()));
+    KIWI_ASSIGN_OR_RETURN(const auto host, datadir::DecodeCheckpointHost(file->meta().applied_index,
+                                                                         file->meta().host));
+    KIWI_ASSIGN_OR_RETURN(std::string records, datadir::ReadRecords(*file));
+    return Remnant{options, name, host.meta, std::move(records)};
+  };
+  for (const std::string& name : datadir::ListStateDirs(options.data_dir)) {
+    Result<Remnant> found = read(name);
+    if (found.ok() && (!remnant_ || found->meta.index > remnant_->meta.index))
+      remnant_ = *std::move(found);
+  }
+}
+
+Status Engine::ClaimDirectory(const EngineOptions& options) {
+  datadir::DataPlace place = PlaceOf(options);
+  place.incarnation = identity_.disk;
+  const identity::Ticket& ticket = identity_.ticket.value();
+  KIWI_ASSIGN_OR_RETURN(summary_, datadir::ReadLogSummary(dir_, identity_.disk));
+  const bool current = summary_.membership.generation == ticket.membership.generation &&
+                       summary_.membership.index >= ticket.membership.index;
+  remembered_ = current ? summary_.membership : ticket.membership;
+  KIWI_ASSIGN_OR_RETURN(label_, datadir::ClaimData(place));
+  if (label_.incarnation != identity_.disk) {
+    return {StatusCode::kConfig,
+            dir_ + "/" + datadir::kIdentityFileName + " belongs to another data directory"};
+  }
+  {
+    MutexLock lock(needed_keys_mu_);
+    needed_keys_ = label_.keys;
+  }
+  KIWI_RETURN_IF_ERROR(datadir::FinishQuarantine(place, &label_));
+  // A node that has quarantined its data starts like one that has just joined, with the same disk
+  // id.
+  const bool begins_group =
+      identity_.pending && (ticket.donor == raft::kNoNode || identity_.donates());
+  first_membership_ = begins_group ? ticket.membership : datadir::WithoutRoles(remembered_);
+  if (!label_.repairing || label_.phase == datadir::DataLabel::Phase::kComplete) return {};
+  summary_.durable = 0;
+  return datadir::WriteLogSummary(dir_, summary_);
+}
+
+std::optional<datadir::Damage> Engine::FindDamage(const EngineOptions& options,
+                                                  Status error) const {
+  const bool in_log = suspect_ == Suspect::kLog;
+  // RocksDB and LevelDB report an unreadable file like any other error of the system.
+  if (in_log && error.code() == StatusCode::kIo) {
+    error = datadir::FindUnreadableFile(PlaceOf(options).log_path);
+  }
+  const bool lost_log = in_log && error.code() == StatusCode::kNotFound;
+  // A donor that cannot load its staged file stays up, so that the operator can try a smaller one.
+  const bool bad_file = !in_log && identity_.pending && identity_.donates() &&
+                        !KeepsLog(identity_, persistent_) && error.code() != StatusCode::kConfig;
+  if (suspect_ == Suspect::kNone ||
+      (error.code() != StatusCode::kCorruption && !lost_log && !bad_file))
+    return std::nullopt;
+  raft::Membership known = remembered_;
+  if (!in_log && initial_.membership.generation == known.generation)
+    known = datadir::NewerMembership(initial_.membership, known);
+  return datadir::Damage{
+      .error = std::move(error), .in_log = in_log, .membership = std::move(known)};
+}
+
+void Engine::CreateNode(const EngineOptions& options) {
+  snapshots_ = std::make_unique<datadir::SnapshotKeeper>(
+      datadir::SnapshotKeeperOptions{.state = StateOptionsOf(options, label_.incarnation),
+                                     .keyspace = options.keyspace,
+                                     .load_threads = options.load_threads,
+                                     .restart_now = options.restart_now},
+      std::move(store_), checkpointer_.get());
+  applier_ = std::make_unique<Applier>(keyspace_.get(), checkpointer_.get(), snapshots_.get(),
+                                       entry_time_);
+  raft::NodeOptions node = options.node;
+  node.core.applied = applied_index_;
+  node.clock = entry_time_;
+  node.incarnation = initial_.incarnation;
+  node.log_on_disk = log_on_disk();
+  if (log_on_disk())
+    node.last_run = applier_->watch().Open(dir_, label_.incarnation, log_->LastIndex());
+  node.core.random_seed = EntropySeed();
+  repairing_ = label_.repairing || (unopened_ && !unopened_->blank());
+  loss_marked_ = label_.repairing || (shutdown_marker_ && shutdown_marker_->log_maybe_truncated());
+  node.core.log_maybe_truncated = loss_marked_;
+  node.core.vote_maybe_lost = label_.repairing;
+  raft::DurableLog* const log = log_.get();
+  node_ = std::make_unique<raft::Node>(
+      node, log, [this] { return ResumeLog(); }, [log] { return log->ReleaseSpace(); },
+      applier_.get(), clock_);
+  node_->persister().SetStorageCheck([this] {
+    KIWI_RETURN_IF_ERROR(CheckFolders());
+    return reserve_ ? reserve_->Restore() : Status();
+  });
+  applier_->SetForwarded(node.core.id, &node_->proposer());
+  if (!log_on_disk()) return;
+  reserve_ = std::make_unique<datadir::DiskReserve>(
+      PlaceOf(options).log_path, ReserveBytesOf(options), log, &node_->checkpoints());
+  // On a full disk the node begins with a failed log, which resumes like any other.
+  Status writable = FlushRunMark();
+  if (writable.ok()) writable = log->Sync();
+  if (!writable.ok()) node_->driver().SetStorageStatus(writable);
+  scrubber_ = std::make_unique<datadir::Scrubber>(
+      options.scrub,
+      datadir::Scrubber::Parts{.dir = dir_,
+                               .node = node_.get(),
+                               .log = log,
+                               .snapshots = snapshots_.get(),
+                               .check_folders = [this] { return CheckFolders(); },
+                               .encode_users = [this] { return EncodeUsers(*keyspace_); },
+                               .keys = keys_},
+      summary_);
+}
+
+void Engine::StartWatch(std::vector<std::string> restart_args) {
+  const auto probe = [node = node_.get(), keyspace = keyspace_.get()] {
+    const auto work =
+        static_cast<double>(keyspace->Get(&keyspace::KeyspaceOptions::apply_work_limit));
+    const auto bytes = static_cast<double>(keyspace->memory_bytes());
+    const double ns = kHangNsMin + kHangNsPerWork * work + kHangNsPerByte * bytes;
+    return ApplyWatch::Probe{.applied = node->applied_index(),
+                             .processor_ms_max = static_cast<int64_t>(ns / 1e6),
+                             .writes_checkpoint = node->checkpoints().stats().running};
+  };
+  if (!log_on_disk()) restart_args.clear();
+  applier_->watch().Start(probe, std::move(restart_args));
+}
+
+void Engine::KeepVoided(std::string_view record) const {
+  if (!log_on_disk() || keys_->current() != storage::kNoKey) return;
+  const std::string path = dir_ + "/" + datadir::kVoidedRecordFileName;
+  if (const Status kept = storage::ReplaceFile(path, record); !kept.ok())
+    KIWI_LOG(kWarn, "cannot keep the voided record error=\"{}\"", kept.message());
+}
+
+Status Engine::StartScrubber(std::function<void()> restart) {
+  return scrubber_ ? scrubber_->Start(std::move(restart)) : Status();
+}
+
+void Engine::StopScrubber() {
+  MutexLock lock(scrubber_mu_);
+  scrubber_.reset();
+}
+
+Status Engine::ResealUsers() {
+  KIWI_RETURN_IF_ERROR(StoreIdentity());
+  MutexLock lock(scrubber_mu_);
+  if (scrubber_) return scrubber_->ResealSummary();
+  return log_on_disk() ? Status(StatusCode::kAborted, "the server is shutting down") : Status();
+}
+
+Status Engine::CheckRoom() const {
+  KIWI_RETURN_IF_ERROR(datadir::CheckRoom(dir_));
+  return datadir::CheckRoom(log_path_);
+}
+
+Status Engine::LoadSpared() {
+  if (remnant_) {
+    KIWI_RETURN_IF_ERROR(spared_.records.Load(remnant_->records));
+    spared_.term = remnant_->meta.term;
+    spared_.index = remnant_->meta.index;
+  }
+  if (!summary_.users.empty() && summary_.users_index > spared_.index) {
+    const Result<std::string> users =
+        storage::UnsealText(keys_, summary_.users_binding(), summary_.users);
+    KIWI_RETURN_IF_ERROR(users.status().WithContext(dir_ + "/" + datadir::kLogSummaryFileName));
+    KIWI_RETURN_IF_ERROR(commands::InstallEncodedUsers(spared_.records, *users));
+    spared_.term = summary_.users_term;
+    spared_.index = summary_.users_index;
+  }
+  // The first checkpoint after a restore has the users of the backup. The first entry replaces
+  // them.
+  if (identity_.ticket && spared_.index < identity_.first_commit.value_or(0)) {
+    for (const auto& command : identity_.ticket->commands)
+      ApplyUserChange(command, spared_.records);
+  }
+  return {};
+}
+
+std::vector<storage::KeyId> Engine::needed_keys() const {
+  MutexLock lock(needed_keys_mu_);
+  return needed_keys_;
+}
+
+Status Engine::SetNeededKeys(std::vector<storage::KeyId> keys) {
+  if (log_on_disk()) {
+    MutexLock lock(label_mu_);
+    datadir::DataLabel label = label_;
+    label.keys = keys;
+    if (keys_->current() != storage::kNoKey)
+      std::remove((dir_ + "/" + datadir::kVoidedRecordFileName).c_str());
+    KIWI_RETURN_IF_ERROR(datadir::WriteDataLabel(dir_, label));
+    label_ = std::move(label);
+  }
+  MutexLock lock(needed_keys_mu_);
+  needed_keys_ = std::move(keys);
+  return {};
+}
+
+Engine::~Engine() {
+  if (node_) node_->Stop();
+  StopScrubber();
+  if (node_ && node_->stopped_clean() && shutdown_marker_) {
+    PersistLossMark();
+    if (shutdown_marker_->running()) {
+      const Status s = shutdown_marker_->End();
+      if (!s.ok()) KIWI_LOG(kWarn, "cannot record the clean shutdown error=\"{}\"", s.ToString());
+    }
+  }
+  if (applier_) applier_->watch().Stop();
+  node_.reset();
+  applier_.reset();
+  checkpointer_.reset();
+  snapshots_.reset();  // This closes the state's files.
+  if (keyspace_.get() == g_left_keyspace) g_left_keyspace = keyspace_.release();
+}
+
+identity::NodeView Engine::Describe(const raft::Member& self) const {
+  identity::NodeView view = unopened_.value_or(identity::NodeView());
+  raft::NodeStatus status = node_->GetStatus();
+  if (!unopened_) {
+    view.disk = status.membership.voters.empty() ? identity::Disk::kEmpty : identity::Disk::kIntact;
+    view.membership = datadir::NewerMembership(status.membership, remembered_);
+    view.maybe_short = status.log_maybe_truncated;
+    view.diverged = status.diverged;
+    view.distrusted = snapshots_->store()->diverged();
+    view.leader = status.leader;
+    view.last_term = status.last_term;
+    view.last_index = status.last_index;
+    view.applied_index = status.applied_index;
+  }
+  if (remnant_ && view.disk != identity::Disk::kIntact) {
+    view.last_term = remnant_->meta.term;
+    view.last_index = view.applied_index = remnant_->meta.index;
+  }
+  const bool intact = view.disk == identity::Disk::kIntact;
+  view.users_term = intact ? view.last_term : spared_.term;
+  view.users_index = intact ? view.last_index : spared_.index;
+  view.self = self;
+  view.self.id = status.id;
+  view.self.incarnation = node_->incarnation();
+  MutexLock lock(identity_mu_);
+  view.barred_by = identity_.barred_by;
+  view.staged = staged_name_;
+  if (!unopened_ && identity_.ticket && identity_.first_commit &&
+      status.commit_index <= *identity_.first_commit) {
+    view.record = identity_.ticket->WithoutCommands();
+  }
+  return view;
+}
+
+datadir::Identity Engine::identity() const {
+  MutexLock lock(identity_mu_);
+  return identity_;
+}
+
+Status Engine::SetIdentity(const datadir::Identity& identity) {
+  {
+    MutexLock lock(identity_mu_);
+    identity_ = identity;
+  }
+  return StoreIdentity();
+}
+
+// Without a disk, only a pending ticket must outlive the process.
+Status Engine::StoreIdentity() {
+  MutexLock lock(label_mu_);
+  const datadir::Identity now = identity();
+  if (persistent_ || now.pending) return datadir::WriteIdentity(dir_, now, keys_);
+  return datadir::RemoveMirrored(dir_ + "/" + datadir::kIdentityFileName);
+}
+
+// After a crash, a node does not know that its last acknowledged writes are committed. A barred
+// node has no leader to tell it, so it applies its whole log.
+void Engine::ApplyLogIfBarred() {
+  if (identity().barred_by == 0) return;
+  node_->driver().Update([](raft::Core& core) { core.CommitRetired(); });
+  const raft::LogIndex commit = node_->GetStatus().commit_index;
+  while (node_->applied_index() < commit && !node_->poison().holds() && !node_->storage_failed() &&
+         !node_->driver().stopping()) {
+    node_->ApplyCommitted(MayBlock::kYes);
+    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  }
+}
+
+Result<std::string> Engine::ReadUsers() {
+  if (node_->membership().voters.empty()) return commands::EncodeUsers(spared_.records);
+  ApplyLogIfBarred();
+  const raft::LogIndex applied = node_->applied_index();
+  keyspace::Records users;
+  KIWI_RETURN_IF_ERROR(users.Load(EncodeUsers(*keyspace_)));
+  // A barred node that is stuck at a record has later entries, which it may have acknowledged.
+  if (identity().barred_by != 0) KIWI_RETURN_IF_ERROR(ApplyUserChanges(*log_, applied + 1, users));
+  return commands::EncodeUsers(users);
+}
+
+Status Engine::StageOwn() {
+  std::shared_ptr<datadir::StateStore> store;
+  if (!node_->membership().voters.empty()) {
+    ApplyLogIfBarred();
+    KIWI_RETURN_IF_ERROR(node_->applier().WaitCheckpoint());
+    store = snapshots_->store();  // Even distrusted data may be the last copy.
+  } else if (remnant_) {
+    KIWI_ASSIGN_OR_RETURN(store, datadir::StateStore::Open(remnant_->options, remnant_->name));
+  } else {
+    return {StatusCode::kInvalidArgument, "the node has no checkpoint"};
+  }
+  KIWI_ASSIGN_OR_RETURN(const auto file, keyspace::CheckpointFile::Open(store->files()));
+  return staged_.CopyFrom(file->stored());
+}
+
+Result<std::string> Engine::RefreshStaged() {
+  Result<std::string> name = std::string();
+  if (storage::Exists(staged_.path())) {
+    // Check with the keys that the next start will load.
+    const auto next_keys = storage::Keyring::Load(keys_->source());
+    name = next_keys.ok() ? datadir::StagedFile(dir_, *next_keys).Name(feature_level_)
+                          : next_keys.status();
+  }
+  if (!name.ok()) (void)staged_.Remove();  // It would prevent the next start of a blank node.
+  MutexLock lock(identity_mu_);
+  staged_name_ = name.ok() ? *name : std::string();
+  return name;
+}
+
+// Threads that end with their owners may use the keyspace until the engine is destroyed.
+void Engine::LeaveMemory() { g_left_keyspace = keyspace_.get(); }
+
+Status Engine::OpenLog(const EngineOptions& options) {
+  raft::OpenLogOptions log_options = LogOptionsOf(options);
+  log_options.must_exist = label_.phase == datadir::DataLabel::Phase::kComplete;
+  KIWI_ASSIGN_OR_RETURN(log_, raft::OpenLog(log_options));
+  KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
+  KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(initial_.membership.FeatureLevel(), feature_level_));
+  if (initial_.incarnation == 0 && label_.phase != datadir::DataLabel::Phase::kComplete) {
+    initial_.incarnation = label_.incarnation;
+    raft::LogBatch batch;
+    batch.incarnation = &initial_.incarnation;
+    KIWI_RETURN_IF_ERROR(log_->Write(batch));
+  }
+  const datadir::DataPlace place = PlaceOf(options);
+  if (options.log_engine != "memory") {
+    folders_ = {storage::FolderWatch(place.dir), storage::FolderWatch(place.log_path)};
+  }
+  KIWI_RETURN_IF_ERROR(datadir::CheckIncarnation(place, label_, initial_.incarnation));
+  if (unopened_) return {};
+  return datadir::CheckLogEnd(summary_, place.log_path, log_->LastIndex());
+}
+
+Status Engine::CheckFolders() const {
+  for (const storage::FolderWatch& folder : folders_) KIWI_RETURN_IF_ERROR(folder.Check());
+  return snapshots_->CheckFolder();
+}
+
+Status Engine::ResumeLog() {
+  KIWI_RETURN_IF_ERROR(CheckFolders());
+  if (log_on_disk()) {
+    if (node_->driver().storage_status().code() == StatusCode::kNoSpace) reserve_->Release();
+    KIWI_RETURN_IF_ERROR(FlushRunMark());
+  }
+  return log_->Resume();
+}
+
+Status Engine::FlushRunMark() {
+  MutexLock lock(label_mu_);
+  return shutdown_marker_->Flush();
+}
+
+Status Engine::MarkRun(const EngineOptions& options) {
+  if (options.log_engine == "memory") return {};
+  std::string boot_id = options.boot_id;
+  if (boot_id.empty()) {
+    // Without a boot id, assume that the machine has rebooted before every start.
+    Result<std::string> id = datadir::MachineBootId();
+    boot_id = id.ok() ? *std::move(id) : "unknown-" + std::to_string(EntropySeed());
+  }
+  const bool lax = options.node.fsync != raft::FsyncMode::kAlways;
+  KIWI_ASSIGN_OR_RETURN(shutdown_marker_,
+                        datadir::UncleanShutdownMarker::Begin(options.dir, lax, boot_id));
+  return {};
+}
+
+bool Engine::CheckLossMark() {
+  const bool lost = node_->driver().log_maybe_truncated();
+  if (lost != loss_marked_.load(std::memory_order_relaxed)) return log_on_disk();
+  if (!lost) return false;
+  const int64_t now_ns = clock_->MonotonicNs();
+  if (node_->leader() != raft::kNoNode) advised_ns_ = now_ns;
+  if (advised_ns_ != 0 && now_ns - advised_ns_ < kAdviceIntervalNs) return false;
+  advised_ns_ = now_ns;
+  KIWI_LOG(kError,
+           "this node may have lost acknowledged writes: {}. It neither votes nor leads until a "
+           "leader has caught it up, and no leader is known node={}. If a majority of the nodes is "
+           "in this state, none can lead. To continue with the remaining data, run "
+           "kiwi-ctl recover",
+           repairing() ? "its files were damaged"
+                       : "the machine has restarted, and raft.fsync was not always",
+           node_->id());
+  return false;
+}
+
+void Engine::PersistLossMark() {
+  const bool lost = node_->driver().log_maybe_truncated();
+  if (lost == loss_marked_) return;
+  Status status = lost ? MarkRepairing(true) : log().Sync();
+  if (status.ok() && !lost) status = ClearLossMarks();
+  if (status.ok()) {
+    loss_marked_ = lost;
+  } else {
+    KIWI_LOG(kWarn, "cannot record whether this node may vote error=\"{}\"", status.ToString());
+  }
+}
+
+Status Engine::MarkRepairing(bool repairing) {
+  MutexLock lock(label_mu_);
+  if (label_.repairing == repairing) return {};
+  datadir::DataLabel label = label_;
+  label.repairing = repairing;
+  KIWI_RETURN_IF_ERROR(datadir::WriteDataLabel(dir_, label));
+  label_ = std::move(label);
+  repairing_ = repairing;
+  return {};
+}
+
+Status Engine::ClearLossMarks() {
+  if (MutexLock lock(label_mu_); shutdown_marker_->log_maybe_truncated())
+    KIWI_RETURN_IF_ERROR(shutdown_marker_->MarkLogComplete());
+  return MarkRepairing(false);
+}
+
+Status Engine::OpenState(const EngineOptions& options) {
+  const std::string name =
+      initial_.state_dir.empty() ? datadir::kFirstStateDir : initial_.state_dir;
+  if (label_.phase != datadir::DataLabel::Phase::kBeginning &&
+      !storage::IsDirectory(dir_ + "/" + name)) {
+    return {StatusCode::kCorruption, "the log in " + PlaceOf(options).log_path + " names " + dir_ +
+                                         "/" + name + " as the state directory, which is missing"};
+  }
+  KIWI_ASSIGN_OR_RETURN(
+      store_, datadir::StateStore::Open(StateOptionsOf(options, label_.incarnation), name));
+  if (unopened_ || !identity_.pending || !identity_.donates() || KeepsLog(identity_, persistent_))
+    return {};
+  const Result<std::string> found = staged_.Name(feature_level_);
+  KIWI_RETURN_IF_ERROR(found.status());
+  // A node that could not carry out its ticket may have staged a file for the next attempt.
+  if (!identity_.keeps_log() && *found != identity_.ticket.value().staged)
+    return {StatusCode::kCorruption, staged_.path() + " is not the file that the ticket names"};
+  return staged_.CopyTo(store_->files()).WithContext(staged_.path());
+}
+
+Status Engine::Load(const EngineOptions& options) {
+  const bool founds = identity_.pending && !first_membership_.voters.empty();
+  const bool begins_empty = founds && !identity_.donates();
+  // The founders' configuration files may differ, but their keyspaces must start out equal.
+  keyspace::KeyspaceOptions keyspace = begins_empty && first_membership_.members.size() > 1
+                                           ? keyspace::KeyspaceOptions{.settled = false}
+                                           : options.keyspace;
+  // A checkpoint replaces the seed by its own.
+  keyspace.hash_seed = begins_empty ? identity_.ticket.value().hash_seed : EntropySeed();
+  keyspace_ = std::make_unique<keyspace::Keyspace>(keyspace);
+  checkpointer_ = std::make_unique<keyspace::Checkpointer>(keyspace_.get(), &store_->files());
+  const Result<keyspace::CheckpointMeta> loaded = checkpointer_->Load(options.load_threads);
+  if (loaded.status().code() == StatusCode::kCorruption && !identity_.pending &&
+      datadir::VerifyCheckpoint(store_->files(), [](uint64_t) { return Status(); }).ok()) {
+    suspect_ = Suspect::kNone;
+  }
+  KIWI_RETURN_IF_ERROR(loaded.status().WithContext(options.dir + "/" + store_->name() + "/" +
+                                                   keyspace::kCheckpointName));
+  if (unopened_) return {};
+  applied_index_ = loaded->applied_index;
+  datadir::CheckpointHost host;
+  if (!loaded->host.empty()) {
+    KIWI_ASSIGN_OR_RETURN(host, datadir::DecodeCheckpointHost(applied_index_, loaded->host));
+    entry_time_ = host.clock;
+  }
+  if (label_.phase == datadir::DataLabel::Phase::kBeginning) {
+    host.meta.membership = first_membership_;
+    // This checkpoint must not be sent to other members until BeginGeneration has added its entry.
+    host.meta.membership.index = applied_index_ + (founds && identity_.donates() ? 1 : 0);
+    // The seed must be on disk before the first entry: replay depends on it.
+    {
+      const keyspace::StripeLock lock(*keyspace_, keyspace::StripeSet::All(),
+                                      keyspace::LockMode::kExclusive);
+      checkpointer_->Begin(
+          {applied_index_, datadir::EncodeCheckpointHost({host.meta, entry_time_})});
+    }
+    KIWI_RETURN_IF_ERROR(checkpointer_->Run());
+    KIWI_RETURN_IF_ERROR(BeginLog(host.meta));
+  } else if (loaded->host.empty()) {
+    return {StatusCode::kCorruption, options.dir + "/" + store_->name() + " holds no checkpoint"};
+  } else {
+    KIWI_RETURN_IF_ERROR(AlignLog(host.meta, options.node.core.id));
+  }
+  KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
+  return founds ? BeginGeneration() : Status();
+}
+
+Status Engine::BeginLog(const raft::SnapshotMeta& checkpoint) {
+  const raft::HardState hard_state{.term = checkpoint.term, .commit = checkpoint.index};
+  return checkpoint.index == 0 ? log_->SetMembership(checkpoint.membership)
+                               : log_->Write({.hard_state = &hard_state, .snapshot = &checkpoint});
+}
+
+// Brings the log up to date with the checkpoint, because only the log is consulted from here on.
+Status Engine::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_id) {
+  if (applied_index_ + 1 < log_->FirstIndex()) {
+    return {StatusCode::kCorruption, "the log begins at " + std::to_string(log_->FirstIndex()) +
+                                         ", but the checkpoint ends at " +
+                                         std::to_string(applied_index_)};
+  }
+  const Result<raft::Term> term = log_->TermAt(applied_index_);
+  const bool stale =
+      term.ok() && *term != checkpoint.term && applied_index_ > initial_.hard_state.commit;
+  if (log_->LastIndex() >= applied_index_ && !stale) {
+    // After a crash the log may lack the newest membership.
+    const raft::Membership& newest =
+        datadir::NewerMembership(initial_.membership, checkpoint.membership);
+    return newest == initial_.membership ? Status() : log_->SetMembership(newest);
+  }
+  // The log lacks the checkpoint's last entry, which could not be synced when the checkpoint was
+  // written. Uncommitted entries of another term may stand in its place. The checkpoint is then the
+  // newest state.
+  KIWI_LOG(
+      kWarn,
+      "log is older than the checkpoint, continuing from the checkpoint log_end={} checkpoint={}",
+      log_->LastIndex(), applied_index_);
+  raft::HardState hard_state = initial_.hard_state;
+  if (hard_state.term < checkpoint.term) {
+    // Terms and votes are always synced, so this log is an older copy, and lacks votes as well.
+    if (checkpoint.membership.voters != std::vector<raft::NodeId>{node_id}) {
+      suspect_ = Suspect::kLog;
+      return {StatusCode::kCorruption, "the log is from an earlier term than the checkpoint"};
+    }
+    hard_state = {.term = checkpoint.term, .vote = node_id};
+  }
+  hard_state.commit = checkpoint.index;
+  return log_->Write({.hard_state = &hard_state, .snapshot = &checkpoint});
+}
+
+// Commits the whole log under the ticket's membership, which supersedes all membership changes in
+// the log, and then commits the ticket's commands. If a later start repeats this, it only appends
+// those commands again.
+Status Engine::BeginGeneration() {
+  const identity::Ticket& ticket = identity_.ticket.value();
+  identity_.first_commit = 0;
+  if (!identity_.donates() && ticket.commands.empty()) return {};
+  const std::vector<raft::Entry> first = {{.term = initial_.hard_state.term + 1,
+                                           .index = log_->LastIndex() + 1,
+                                           .data = EncodeFirstEntry(ticket)}};
+  raft::Membership membership = ticket.membership;
+  // No snapshot older than the membership's index is sent, so every possible leader has this entry.
+  identity_.first_commit = membership.index = first.front().index;
+  // A sole voter records a vote for itself, so it need not wait out a former leader's lease.
+  const raft::HardState hard_state{
+      .term = first.front().term,
+      .vote = membership.voters.size() == 1 ? membership.voters.front() : raft::kNoNode,
+      .commit = membership.index};
+  // If it kept its proof, this node would void a record that the lost members may have
+  // acknowledged.
+  if (log_on_disk() && ReadApplyMark(dir_, label_.incarnation).mark.proof)
+    KIWI_RETURN_IF_ERROR(RemoveApplyMark(dir_));
+  KIWI_RETURN_IF_ERROR(
+      log_->Write({.hard_state = &hard_state, .membership = &membership, .entries = &first}));
+  KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
+  KIWI_LOG(kInfo, "began a generation cluster={} shard={} generation={} index={}",
+           membership.cluster_id, membership.shard,
+           identity::GenerationNumber(membership.generation), membership.index);
+  return log_on_disk() ? ClearLossMarks() : Status();
+}
+
+// --- users in the log ---
+
+namespace {
+
+constexpr uint64_t kLogPieceBytes = 1 << 20;
+
+void ApplyIfAboutUsers(commands::Args args, keyspace::Records& records) {
+  std::string unused;
+  protocol::ReplyWriter reply(&unused, 2);
+  acl::ApplyUsersCommand(records, args, reply);
+  commands::CopySharedUsers(records, args);
+}
+
+Status ApplyUsersOfEntry(const raft::Entry& entry, keyspace::Records& records) {
+  std::string_view in = entry.bytes();
+  if (entry.type != raft::EntryType::kNormal || in.empty()) return {};
+  raft::Envelope envelope;
+  KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&in, &envelope));
+  raft::RecordReader reader;
+  while (reader.Next(&in)) {
+    // The guard of a change of users demands no version of the slot states.
+    if (reader.kind() == raft::RecordKind::kGuard &&
+        !GuardHolds(reader.guard(), records, /*slots_version=*/0)) {
+      in.remove_prefix(reader.guard().length);
+    } else if (reader.kind() == raft::RecordKind::kCommand) {
+      ApplyIfAboutUsers(reader.command().args, records);
+    }
+  }
+  return reader.status();
+}
+
+}  // namespace
+
+void ApplyUserChange(const std::vector<std::string>& command, keyspace::Records& records) {
+  ApplyIfAboutUsers(std::vector<std::string_view>(command.begin(), command.end()), records);
+}
+
+Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next,
+                        keyspace::Records& records) {
+  for (const raft::LogIndex end = log.LastIndex() + 1; next < end;) {
+    KIWI_ASSIGN_OR_RETURN(const std::vector<raft::Entry> entries,
+                          log.Entries(next, end, kLogPieceBytes));
+    for (const raft::Entry& entry : entries)
+      KIWI_RETURN_IF_ERROR(ApplyUsersOfEntry(entry, records));
+    next += entries.size();
+  }
+  return {};
+}
+
+}  // namespace kiwi::request

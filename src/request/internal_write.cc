@@ -1,0 +1,191 @@
+#include "request/internal_write.h"
+
+#include <chrono>
+#include <utility>
+
+#include "base/mutex.h"
+#include "base/numbers.h"
+#include "commands/cluster/shared_state.h"
+#include "protocol/reply_check.h"
+#include "request/errors.h"
+#include "request/thread_state.h"
+
+namespace kiwi::request {
+
+namespace {
+
+Status StaleUserError() {
+  return {StatusCode::kAborted,
+          "ERR nothing was changed, because this node's users are out of date"};
+}
+
+WriteResult ParseWriteReply(std::string resp) {
+  if (const std::string_view error = protocol::ErrorOf(resp); !error.empty()) {
+    return Status(error.starts_with("TRYAGAIN ") ? StatusCode::kBusy : StatusCode::kInvalidArgument,
+                  std::string(error));
+  }
+  uint64_t count = 0;
+  const bool is_count = resp.starts_with(':') &&
+                        ParseUint64(std::string_view(resp).substr(1, resp.size() - 3), &count);
+  return WriteReply{.resp = std::move(resp), .count = is_count ? count : 0};
+}
+
+// Calls `propose`, which must pass its argument to a new write, and returns the write's result.
+WriteResult AwaitResult(raft::Node& node, FunctionRef<void(InternalWrite::Done)> propose) {
+  struct Outcome {
+    Mutex mu;
+    CondVar done;
+    std::optional<WriteResult> result KIWI_GUARDED_BY(mu);
+  };
+  auto outcome = std::make_shared<Outcome>();
+  propose([outcome](WriteResult result) {
+    MutexLock lock(outcome->mu);
+    outcome->result = std::move(result);
+    outcome->done.NotifyAll();
+  });
+  node.Kick(MayBlock::kYes);
+  for (;;) {
+    {
+      MutexLock lock(outcome->mu);
+      if (!outcome->result) outcome->done.WaitFor(outcome->mu, std::chrono::milliseconds(1));
+      if (outcome->result) return *std::move(outcome->result);
+    }
+    // Apply here, because this may be the only worker.
+    node.ApplyCommitted(MayBlock::kYes);
+  }
+}
+
+// Passes a change of the shared state to the first shard. That shard sends its reply in RESP, or an
+// empty one if the guard has failed.
+WriteResult ExecuteSharedChange(ClientWriteScope& client, const std::vector<std::string>& args) {
+  constexpr int kAttemptsMax = 10;
+  for (int attempt = 0; attempt < kAttemptsMax; ++attempt) {
+    commands::SharedOutcome outcome = client.shared()->Change(
+        {.args = args, .user = client.user().name, .user_digest = client.user().digest});
+    client.NoteSharedChange(std::move(outcome.incomplete));
+    if (const std::string_view error = protocol::ErrorOf(outcome.reply);
+        error.starts_with(ProposalErrorText(raft::ProposalError::kUnknown))) {
+      client.NoteUnknownOutcome();
+      return Status(StatusCode::kNoQuorum, std::string(error));
+    }
+    if (!outcome.reply.empty()) return ParseWriteReply(std::move(outcome.reply));
+    if (std::string error = client.Recheck(); !error.empty())
+      return Status(StatusCode::kAborted, std::move(error));
+  }
+  return StaleUserError();
+}
+
+}  // namespace
+
+std::string ToResp(const WriteResult& result) {
+  return result.ok() ? result->resp : "-" + std::string(result.status().message()) + "\r\n";
+}
+
+InternalWrite::InternalWrite(runtime::Priority priority, int db, std::vector<std::string> args,
+                             Done done)
+    : priority_(priority), db_(db), args_(std::move(args)), done_(std::move(done)) {
+  const std::vector<std::string_view> views(args_.begin(), args_.end());
+  raft::AppendCommand(static_cast<uint64_t>(db), views, &record_);
+}
+
+void InternalWrite::Propose(raft::Node& node, runtime::Priority priority, int db,
+                            const std::vector<std::string>& args, Done done) {
+  // Finish frees the write. The node always ends a proposal with Applied, Skipped or Failed.
+  auto write =
+      std::unique_ptr<InternalWrite>(new InternalWrite(priority, db, args, std::move(done)));
+  node.Propose(write.release());
+}
+
+void InternalWrite::ProposeBulk(raft::Node& node, runtime::Priority priority, uint64_t growth,
+                                std::vector<std::string> args, Done done) {
+  auto write = std::unique_ptr<InternalWrite>(
+      new InternalWrite(priority, 0, std::move(args), std::move(done)));
+  write->retries_ = true;
+  write->bulk_ = true;
+  write->growth_ = growth;
+  node.Propose(write.release());
+}
+
+void InternalWrite::ProposeGuarded(raft::Node& node, int db, const std::vector<std::string>& args,
+                                   ClientWriteScope* client, uint64_t* user_digest, Done done) {
+  auto write = std::unique_ptr<InternalWrite>(
+      new InternalWrite(runtime::Priority::kNormal, db, args, std::move(done)));
+  write->client_ = client;
+  write->user_digest_ = user_digest;
+  write->Guard(client->user().name, *user_digest);
+  node.Propose(write.release());
+}
+
+void InternalWrite::ProposeForUser(raft::Node& node, const std::vector<std::string>& args,
+                                   const std::string& user, uint64_t user_digest, Done done) {
+  auto write = std::unique_ptr<InternalWrite>(
+      new InternalWrite(runtime::Priority::kNormal, 0, args, std::move(done)));
+  write->Guard(user, user_digest);
+  node.Propose(write.release());
+}
+
+void InternalWrite::Guard(const std::string& user, uint64_t digest) {
+  retries_ = true;
+  guard_user_ = user;
+  guard_digest_ = digest;
+  std::string guard;
+  raft::AppendGuard({.user = user, .digest = digest}, &guard);
+  raft::SealGuard(&record_.insert(0, guard));
+}
+
+std::optional<raft::Guard> InternalWrite::guard() const {
+  if (!guard_user_) return std::nullopt;
+  return raft::Guard{.user = *guard_user_, .digest = guard_digest_};
+}
+
+void InternalWrite::Applied(std::string reply, uint64_t log_index) {
+  if (client_ != nullptr) client_->NoteWrite(log_index);
+  Finish(ParseWriteReply(std::move(reply)));
+}
+
+void InternalWrite::Skipped(uint64_t user_digest) {
+  if (user_digest_ != nullptr) *user_digest_ = user_digest;
+  Finish(StaleUserError());
+}
+
+void InternalWrite::Failed(raft::ProposalError error) {
+  const bool unknown = error == raft::ProposalError::kUnknown;
+  Finish(Status(unknown ? StatusCode::kNoQuorum : StatusCode::kUnavailable,
+                std::string(ProposalErrorText(error))));
+}
+
+void InternalWrite::Finish(WriteResult result) {
+  const std::unique_ptr<InternalWrite> self(this);
+  done_(std::move(result));
+}
+
+WriteResult ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std::string>& args) {
+  if (HoldsStripes()) return Status(StatusCode::kInvalidArgument, std::string(kNotInTransaction));
+  ClientWriteScope* const client = ClientWriteScope::Current();
+  if (client == nullptr) {
+    return AwaitResult(node, [&](InternalWrite::Done done) {
+      InternalWrite::Propose(node, runtime::Priority::kNormal, db, args, std::move(done));
+    });
+  }
+  if (client->shared() != nullptr && commands::IsSharedChange(args))
+    return ExecuteSharedChange(*client, args);
+  for (uint64_t digest = client->user().digest;;) {
+    WriteResult result = AwaitResult(node, [&](InternalWrite::Done done) {
+      InternalWrite::ProposeGuarded(node, db, args, client, &digest, std::move(done));
+    });
+    if (result.status().code() == StatusCode::kNoQuorum) client->NoteUnknownOutcome();
+    if (result.status().code() != StatusCode::kAborted) return result;
+    if (std::string error = client->Recheck(); !error.empty())
+      return Status(StatusCode::kAborted, std::move(error));
+  }
+}
+
+Status ExecuteInternalChange(raft::Node& node, const std::vector<std::string>& args) {
+  const WriteResult result = ExecuteInternalWrite(node, 0, args);
+  if (result.ok()) return {};
+  std::string_view error = result.status().message();
+  if (error.starts_with("ERR ")) error.remove_prefix(4);
+  return {StatusCode::kUnavailable, std::string(error)};
+}
+
+}  // namespace kiwi::request

@@ -1,0 +1,487 @@
+#include "request/maxmemory.h"
+
+#include <algorithm>
+#include <limits>
+#include <map>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/hash.h"
+#include "base/thresholds.h"
+#include "commands/keys/once.h"
+#include "keyspace/uploads.h"
+#include "request/batch.h"
+#include "request/command_kind.h"
+#include "request/thread_state.h"
+
+namespace kiwi::request {
+
+using commands::Args;
+using commands::Command;
+using commands::kUnknownGrowth;
+using keyspace::EvictionPolicy;
+using keyspace::KeyspaceOptions;
+
+// --- the budget ---
+
+bool MemoryBudget::Take(uint64_t limit, uint64_t bytes) {
+  const uint64_t before = taken_.fetch_add(bytes, std::memory_order_relaxed);
+  if (limit == 0) return true;
+  const auto wanted = static_cast<int64_t>(bytes);
+  if (spare_limit_.load(std::memory_order_acquire) == limit &&
+      spare_.load(std::memory_order_relaxed) > wanted &&
+      spare_.fetch_sub(wanted, std::memory_order_relaxed) > wanted) {
+    return true;
+  }
+  if (MissingBeside(limit, bytes, before) == 0) return true;
+  Return(bytes);
+  return false;
+}
+
+uint64_t MemoryBudget::Missing(uint64_t limit, uint64_t bytes) const {
+  return MissingBeside(limit, bytes, taken_.load(std::memory_order_relaxed));
+}
+
+uint64_t MemoryBudget::MissingBeside(uint64_t limit, uint64_t bytes, uint64_t taken) const {
+  const uint64_t own = bytes <= kSmallWriteBytes ? 0 : bytes;
+  if (own > limit) return UINT64_MAX;
+  const uint64_t used = keyspace_->memory_bytes() + taken + own;
+  const uint64_t allowed = limit + freeing_.load(std::memory_order_relaxed);
+  return used > allowed ? used - allowed : 0;
+}
+
+void MemoryBudget::Measure(uint64_t limit) {
+  const uint64_t used = keyspace_->memory_bytes() + taken_.load(std::memory_order_relaxed);
+  const uint64_t free = used < limit ? limit - used : 0;
+  spare_.store(static_cast<int64_t>(free / 2), std::memory_order_relaxed);
+  spare_limit_.store(limit, std::memory_order_release);
+}
+
+// --- eviction ---
+
+namespace {
+
+// A sample spans many stripes, because a hash tag may put all cold keys into one. One draw reads
+// about one leaf of a stripe's table.
+constexpr size_t kVictimsPerSample = 64;
+constexpr size_t kKeysPerDraw = 32;
+constexpr int kDrawsPerSampleMax = keyspace::kStripeCount;
+constexpr size_t kSampleBytesMax = 256 << 10;
+constexpr int kFruitlessSamplesMax = 16;
+constexpr int64_t kEvictNs = 1'000'000;
+constexpr uint64_t kSpareBytes = 4 << 10;
+
+// Returns how far below maxmemory background eviction stops. It starts at half that distance. A
+// tiny cache has no headroom, because the reservations of its writes would take most of it.
+uint64_t Headroom(uint64_t limit) {
+  return limit < (1 << 20) ? 0 : std::min<uint64_t>(limit / 128, 4 << 20);
+}
+
+uint64_t ScoreOf(const keyspace::Object& object, const KeyspaceOptions& options, uint32_t now_s) {
+  switch (options.eviction_policy()) {
+    case EvictionPolicy::kVolatileLru:
+    case EvictionPolicy::kAllkeysLru:
+      return object.access().IdleSeconds(now_s);
+    case EvictionPolicy::kVolatileLfu:
+    case EvictionPolicy::kAllkeysLfu:
+      return UINT8_MAX - object.access().Frequency(now_s, options.frequency_scale());
+    case EvictionPolicy::kVolatileLrfu:
+    case EvictionPolicy::kAllkeysLrfu:
+      return object.access().WeightedIdle(now_s);
+    case EvictionPolicy::kVolatileTtl:
+      return static_cast<uint64_t>(std::numeric_limits<int64_t>::max() - object.expire_at_ms());
+    default:
+      return 0;
+  }
+}
+
+keyspace::StripeLock LockForSampling(keyspace::Keyspace& keyspace, int stripe) {
+  return {keyspace, keyspace::StripeSet::Of(stripe), keyspace::LockMode::kSharedBriefly};
+}
+
+}  // namespace
+
+Evictor::Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* budget, Stats* stats)
+    : keyspace_(keyspace),
+      node_(node),
+      budget_(budget),
+      stats_(stats),
+
+      random_(EntropySeed()) {}
+
+uint64_t Evictor::limit() const {
+  return static_cast<uint64_t>(keyspace_->Get(&KeyspaceOptions::maxmemory));
+}
+
+bool Evictor::enabled() const {
+  const auto policy =
+      static_cast<EvictionPolicy>(keyspace_->Get(&KeyspaceOptions::maxmemory_policy));
+  return policy != EvictionPolicy::kNoEviction && limit() != 0;
+}
+
+bool Evictor::OverLimit() const { return enabled() && budget_->Missing(limit(), 0) != 0; }
+
+bool Evictor::NearLimit() const {
+  const uint64_t bytes = limit();
+  return enabled() && budget_->Missing(bytes - Headroom(bytes) / 2, 0) != 0;
+}
+
+Evictor::Outcome Evictor::EvictFor(uint64_t bytes) {
+  MutexLock lock(mu_);
+  const uint64_t limit_bytes = limit();
+  const uint64_t missing = budget_->Missing(limit_bytes, bytes);
+  if (limit_bytes == 0 || missing == 0 || missing == UINT64_MAX) return {};
+  const Outcome outcome = Evict(std::min(bytes, missing), missing + kSpareBytes, nullptr);
+  node_->WakeLog();
+  return {.bytes = outcome.bytes, .exhausted = outcome.exhausted && outcome.bytes < missing};
+}
+
+bool Evictor::EvictAhead(uint64_t expired_bytes, const OnReply& on_reply) {
+  MutexLock lock(mu_);
+  const uint64_t limit_bytes = limit();
+  if (limit_bytes == 0) return false;
+  const uint64_t missing = budget_->Missing(limit_bytes - Headroom(limit_bytes), 0);
+  const uint64_t owed = missing - std::min(missing, expired_bytes);
+  return Evict(0, owed, on_reply).bytes < owed;
+}
+
+Evictor::Outcome Evictor::Evict(uint64_t bytes_min, uint64_t bytes_max, const OnReply& on_reply) {
+  const auto policy =
+      static_cast<EvictionPolicy>(keyspace_->Get(&KeyspaceOptions::maxmemory_policy));
+  if (policy == EvictionPolicy::kNoEviction || bytes_max == 0) return {};
+  const KeyTotals totals = CountEvictable(policy);
+  Outcome outcome = {.exhausted = totals.back() == 0};
+  const uint64_t begin = Ticks::Now();
+  for (int fruitless = 0; !outcome.exhausted && outcome.bytes < bytes_max;) {
+    const uint64_t bytes = EvictWorst(policy, totals, bytes_max - outcome.bytes, on_reply);
+    outcome.bytes += bytes;
+    fruitless = bytes == 0 ? fruitless + 1 : 0;
+    outcome.exhausted = fruitless == kFruitlessSamplesMax;
+    if (bytes != 0 && outcome.bytes >= bytes_min && Ticks::ToNs(begin, Ticks::Now()) > kEvictNs)
+      break;
+  }
+  return outcome;
+}
+
+Evictor::KeyTotals Evictor::CountEvictable(EvictionPolicy policy) const {
+  KeyTotals totals{};
+  uint64_t total = 0;
+  for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
+    const keyspace::StripeLock lock = LockForSampling(*keyspace_, stripe);
+    total += keyspace_->CountKeys(stripe, IsVolatile(policy));
+    totals[static_cast<size_t>(stripe)] = total;
+  }
+  return totals;
+}
+
+// Picks stripes in proportion to their evictable keys, so that all keys have about the same chance.
+std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy, const KeyTotals& totals,
+                                                size_t count) {
+  const auto now_s = static_cast<uint32_t>(node_->ReadTime().now_ms / 1000);
+  std::vector<Candidate> sample;
+  sample.reserve(std::min(count, kKeysPerDraw * kDrawsPerSampleMax) + kKeysPerDraw);
+  std::string names;
+  for (int draw = 0;
+       draw < kDrawsPerSampleMax && sample.size() < count && names.size() < kSampleBytesMax;
+       ++draw) {
+    const auto stripe = static_cast<int>(
+        std::ranges::upper_bound(totals, random_.Below(totals.back())) - totals.begin());
+    const keyspace::StripeLock lock = LockForSampling(*keyspace_, stripe);
+    const KeyspaceOptions& options = keyspace_->options();
+    keyspace_->SampleKeys(
+        stripe, kKeysPerDraw, IsVolatile(policy), random_,
+        [&](int db, const keyspace::Object& object) {
+          if (commands::IsReceipt(object) || names.size() >= kSampleBytesMax) return;
+          sample.push_back({ScoreOf(object, options, now_s), object.memory_bytes(), db,
+                            names.size(), object.key().size()});
+          names.append(object.key());
+        });
+  }
+  names_ = std::move(names);
+  return sample;
+}
+
+uint64_t Evictor::EvictWorst(EvictionPolicy policy, const KeyTotals& totals, uint64_t bytes_max,
+                             const OnReply& on_reply) {
+  struct Record {
+    std::vector<std::string> args;
+    std::vector<uint64_t> hashes;
+    uint64_t bytes = 0;
+  };
+  const bool ranks =
+      policy != EvictionPolicy::kAllkeysRandom && policy != EvictionPolicy::kVolatileRandom;
+  const auto one_in =
+      static_cast<size_t>(ranks ? keyspace_->Get(&KeyspaceOptions::maxmemory_samples) : 1);
+  const std::string chosen_at = std::to_string(node_->applied_index());
+  std::vector<Candidate> sample = Sample(policy, totals, one_in * kVictimsPerSample);
+  std::ranges::sort(sample, std::greater(), &Candidate::score);
+
+  std::map<int, Record> by_db;
+  uint64_t bytes = 0;
+  {
+    MutexLock lock(chosen_mu_);
+    size_t left = (sample.size() + one_in - 1) / one_in;
+    for (const Candidate& victim : sample) {
+      if (left == 0 || bytes >= bytes_max) break;
+      const std::string_view key(names_.data() + victim.name_begin, victim.name_size);
+      const uint64_t hash = Hash64(key, static_cast<uint64_t>(victim.db));
+      if (!chosen_.insert(hash).second) continue;
+      Record& record = by_db[victim.db];
+      if (record.args.empty()) record.args = {std::string(commands::kEvictCommand), chosen_at};
+      record.args.emplace_back(key);
+      record.hashes.push_back(hash);
+      record.bytes += victim.bytes;
+      bytes += victim.bytes;
+      --left;
+    }
+  }
+  budget_->Freeing(bytes);
+  for (auto& [db, record] : by_db) {
+    auto done = [this, on_reply, hashes = std::move(record.hashes),
+                 freed = record.bytes](const WriteResult& result) {
+      {
+        MutexLock lock(chosen_mu_);
+        for (const uint64_t hash : hashes) chosen_.erase(hash);
+      }
+      budget_->Freed(freed);
+      if (result.ok()) stats_->Local().Add(Counter::kEvictedKeys, result->count);
+      if (on_reply) on_reply(result);
+    };
+    InternalWrite::Propose(*node_, runtime::Priority::kHigh, db, record.args, std::move(done));
+  }
+  return bytes;
+}
+
+// --- reservations of requests ---
+
+namespace {
+
+// A pass reserves at least this many bytes at a time, and its small writes share them.
+constexpr uint64_t kReservationBytesMin = 4096;
+// A cache still runs a write whose upper bound exceeds maxmemory, by up to this much or by up to
+// maxmemory, whichever is larger.
+constexpr uint64_t kBoundSlackBytesMin = 256 << 20;
+
+uint64_t AddGrowth(uint64_t a, uint64_t b) { return std::min(a, kUnknownGrowth - b) + b; }
+
+uint64_t TextBytes(Args args) {
+  uint64_t bytes = 0;
+  for (const std::string_view arg : args) bytes += arg.size();
+  return bytes;
+}
+
+// Returns true for RENAME, MOVE, SWAPDB and others that may give a value another name.
+bool MovesValues(const QueuedCommands::Queued& queued) {
+  const commands::CommandSpec& spec = *queued.command->spec;
+  return queued.is_write() && (spec.events.rule == commands::EventRule::kMoves ||
+                               queued.command->Is(commands::kAllStripes));
+}
+
+// Returns the size of the largest value that the commands name, in any database.
+uint64_t LargestValue(const QueuedCommands& queue, keyspace::Keyspace& keyspace,
+                      const keyspace::AccessContext& access) {
+  uint64_t largest = 0;
+  for (const QueuedCommands::Queued& queued : queue.commands()) {
+    if (!queued.is_write()) continue;
+    std::vector<int> positions;
+    commands::CommandTable::KeyPositions(*queued.command, queued.Args(), &positions);
+    for (int index = 0; index < keyspace.databases(); ++index) {
+      const keyspace::Db db(keyspace, index, access);
+      for (const int i : positions) {
+        const keyspace::Object* const object = db.FindNoTouch(queued.args[static_cast<size_t>(i)]);
+        if (object != nullptr) largest = std::max<uint64_t>(largest, object->memory_bytes());
+      }
+    }
+  }
+  return largest;
+}
+
+}  // namespace
+
+std::optional<Step> MemoryLimiter::Reserve(Batch& batch, Request& request) {
+  request.out_of_memory = false;
+  if (limit_bytes() == 0) return std::nullopt;
+  if (batch.pass.reservation.incomplete && batch.has_pending_writes()) return Step::kEndPass;
+  Growth growth = Estimate(batch, request, /*read_keys=*/false);
+  if (TryReserve(batch, growth)) return std::nullopt;
+
+  // The pass's earlier writes may change the keys, and use less than they have reserved.
+  if (batch.has_pending_writes()) return Step::kEndPass;
+  Release(batch);
+  if (growth.depends_on_keys) {
+    const Args args = batch.ArgsOf(request);
+    if (CurrentLoop() != nullptr && (request.is_exec() || !IsFast(*request.command, args))) {
+      return batch.MoveToWorker();
+    }
+    const keyspace::StripeLock lock(*keyspace_,
+                                    request.is_exec()
+                                        ? batch.session().multi.queue.Stripes()
+                                        : commands::CommandTable::Stripes(*request.command, args),
+                                    keyspace::LockMode::kShared, ThreadMayBlock());
+    if (!lock.held()) return batch.MoveToWorker();
+    growth = Estimate(batch, request, /*read_keys=*/true);
+  }
+  if (TryReserve(batch, growth)) return std::nullopt;
+
+  return EvictOrWait(batch, request, growth);
+}
+
+// Estimates how much memory the request adds. If `read_keys` is true, the caller holds the stripes,
+// and the current values give a tighter bound that is never kUnknownGrowth.
+MemoryLimiter::Growth MemoryLimiter::Estimate(const Batch& batch, const Request& request,
+                                              bool read_keys) const {
+  if (request.is_exec()) return EstimateQueue(batch.session().multi.queue, read_keys);
+  const Args args = batch.ArgsOf(request);
+  const uint64_t by_args = GrowthOf(*request.command, args, nullptr);
+  const uint64_t bytes = read_keys ? GrowthNow(*request.command, args, request.db) : by_args;
+  const bool depends_on_keys = request.command->spec->growth != nullptr;
+  return {.input_bytes = TextBytes(args),
+          .bytes_max = bytes,
+          .demanded_bytes = depends_on_keys && by_args != kUnknownGrowth ? bytes : 0,
+          .depends_on_keys = depends_on_keys};
+}
+
+// The keyspace does not show what earlier commands of the transaction will do. So a command that
+// copies values may copy all that they add, and the largest value that they copy or move.
+MemoryLimiter::Growth MemoryLimiter::EstimateQueue(const QueuedCommands& queue,
+                                                   bool read_keys) const {
+  const bool moves = read_keys && std::ranges::any_of(queue.commands(), MovesValues);
+  uint64_t largest_copy =
+      moves ? LargestValue(queue, *keyspace_, {.now_ms = node_->ReadTime().now_ms}) : 0;
+  std::map<std::pair<int, std::string_view>, uint64_t> growth_of_key;
+  uint64_t added = 0;
+  Growth total;
+  for (const QueuedCommands::Queued& queued : queue.commands()) {
+    if (!queued.may_add_memory()) continue;
+    const Command& command = *queued.command;
+    const std::vector<std::string_view> args = queued.Args();
+    total.input_bytes += TextBytes(args);
+    total.depends_on_keys |= command.spec->growth != nullptr;
+    uint64_t bytes = GrowthOf(command, args, nullptr);
+    if (bytes == kUnknownGrowth) {
+      largest_copy =
+          std::max(largest_copy, read_keys ? GrowthNow(command, args, queued.db) : bytes);
+      total.bytes_max = AddGrowth(total.bytes_max, AddGrowth(largest_copy, added));
+      continue;
+    }
+    uint64_t new_bytes = bytes;
+    if (read_keys && !moves && command.spec->growth != nullptr) {
+      // SET, SETBIT and the like bring their key to some size, so only the largest of them counts.
+      const uint64_t now = GrowthNow(command, args, queued.db);
+      uint64_t& counted = growth_of_key[{queued.db, args[1]}];
+      bytes = now - std::min(now, counted);
+      counted += bytes;
+      // A copy that was estimated from the old value misses at most the growth, or the new bytes.
+      new_bytes = std::max(bytes, commands::GrowthOfArgs(args));
+    }
+    added = AddGrowth(added, new_bytes);
+    total.bytes_max = AddGrowth(total.bytes_max, bytes);
+    // Small bounds are mostly far too high, such as that of PFADD for a sparse value.
+    if (command.spec->growth != nullptr && bytes > kSmallWriteBytes)
+      total.demanded_bytes = AddGrowth(total.demanded_bytes, bytes);
+  }
+  return total;
+}
+
+// Returns the bound for the current values. The caller holds the command's stripes.
+uint64_t MemoryLimiter::GrowthNow(const Command& command, Args args, int db_index) const {
+  const keyspace::AccessContext access{.now_ms = node_->ReadTime().now_ms};
+  const keyspace::Db db(*keyspace_, db_index, access);
+  return GrowthOf(command, args, &db);
+}
+
+// Returns true if the write is refused even on an empty server.
+bool MemoryLimiter::NeverFits(const Growth& growth) const {
+  const uint64_t limit = GrowthBytesMax();
+  return std::max(RequiredBytes(growth), growth.demanded_bytes) > limit ||
+         growth.bytes_max > limit + std::max(limit, kBoundSlackBytesMin);
+}
+
+// Returns how much of the growth must fit below the limit. The rest may overshoot.
+uint64_t MemoryLimiter::RequiredBytes(const Growth& growth) const {
+  if (!evictor_.enabled()) return growth.bytes_max;
+  return std::min(growth.input_bytes + kReservationBytesMin, growth.bytes_max);
+}
+
+bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth, bool paid) {
+  if (NeverFits(growth)) return false;
+  Pass::Reservation& reservation = batch.pass.reservation;
+  const uint64_t bytes = RequiredBytes(growth);
+  if (const uint64_t overshoot = growth.bytes_max - bytes; overshoot != 0) {
+    // A large write needs only half of the allowance, or small writes could starve it.
+    const uint64_t allowance = GrowthBytesMax();
+    if (overshoot_bytes_.fetch_add(overshoot) + std::min(overshoot, allowance / 2) > allowance) {
+      overshoot_bytes_ -= overshoot;
+      return false;
+    }
+    reservation.overshoot += overshoot;
+  }
+  if (bytes > reservation.left) {
+    const uint64_t taken = std::max(bytes, kReservationBytesMin);
+    const bool fits = budget_.Take(paid ? 0 : limit_bytes(), taken);
+    if (evictor_.NearLimit()) near_limit_();
+    if (!fits) return false;
+    reservation.taken += taken;
+    reservation.left += taken;
+  }
+  reservation.left -= bytes;
+  reservation.growth += bytes;
+  return true;
+}
+
+// Returns true if a write that has evicted for itself may pass although the data exceed maxmemory.
+// Evictions can fail, and a write can add more than it has evicted, so this holds only while the
+// data shrink. The ceiling starts at their size when the limit was set, and follows them down.
+bool MemoryLimiter::IsBelowCeiling() {
+  const uint64_t limit = limit_bytes();
+  const uint64_t used = keyspace_->memory_bytes();
+  const uint64_t ceiling = std::max(used, limit) + limit / 32;
+  if (ceiling_limit_.exchange(limit) != limit || ceiling < ceiling_bytes_) ceiling_bytes_ = ceiling;
+  return used <= ceiling_bytes_;
+}
+
+// Continues Reserve for a request that does not fit now, and returns Reserve's result.
+std::optional<Step> MemoryLimiter::EvictOrWait(Batch& batch, Request& request,
+                                               const Growth& growth) {
+  Release(batch);
+  request.out_of_memory = !evictor_.enabled() || NeverFits(growth);
+  if (request.out_of_memory) return std::nullopt;
+  if (ThreadMayBlock() == MayBlock::kNo) return batch.MoveToWorker();
+
+  const uint64_t changes = keyspace_->changes();
+  const Evictor::Outcome evicted = evictor_.EvictFor(RequiredBytes(growth));
+  const bool paid = IsBelowCeiling() && evicted.bytes != 0 && !evicted.exhausted;
+  if (TryReserve(batch, growth, paid)) return std::nullopt;
+  // Other writes and uploads in flight may hold the memory. Their keys can be evicted once they are
+  // applied, which may have happened since the evictor looked.
+  request.out_of_memory = evicted.exhausted && evicted.bytes == 0 &&
+                          !budget_.FitsAlone(limit_bytes(), RequiredBytes(growth)) &&
+                          !keyspace_->uploads().AnyActive(node_->ReadTime().now_ms) &&
+                          keyspace_->changes() == changes;
+  if (request.out_of_memory) return std::nullopt;
+  Release(batch);
+  batch.pass.reservation = {.awaited = true};
+  return batch.AwaitBarrier();
+}
+
+void MemoryLimiter::Expect(Batch& batch, uint64_t bytes) {
+  if (bytes == 0 || limit_bytes() == 0) return;
+  Pass::Reservation& reservation = batch.pass.reservation;
+  if (bytes != kUnknownGrowth && budget_.Take(limit_bytes(), bytes)) {
+    reservation.taken += bytes;
+  } else {
+    reservation.incomplete = true;
+  }
+}
+
+void MemoryLimiter::Release(Batch& batch) {
+  const Pass::Reservation reservation = std::exchange(batch.pass.reservation, {});
+  if (reservation.taken != 0) budget_.Return(reservation.taken);
+  if (reservation.overshoot != 0) overshoot_bytes_ -= reservation.overshoot;
+  // Growth that was not reserved has not reduced the budget's spare memory.
+  if (reservation.incomplete) budget_.Measure(limit_bytes());
+}
+
+}  // namespace kiwi::request

@@ -1,0 +1,210 @@
+// Applies maxmemory to a command, a script or a transaction before it is logged. Apply never
+// refuses a write for memory, because all nodes and every replay must get the same result.
+//
+// Without eviction, a write reserves the most that it can add. A cache reserves and evicts only for
+// the bytes of the arguments, because the upper bound can be far too high. A write may then
+// overshoot the limit, and eviction catches up. Once the writes in flight could together overshoot
+// by as much as maxmemory, further such writes wait.
+#pragma once
+
+#include <algorithm>
+#include <array>
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <optional>
+#include <string>
+#include <unordered_set>
+#include <utility>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/random.h"
+#include "base/thresholds.h"
+#include "keyspace/keyspace.h"
+#include "raft/node/node.h"
+#include "request/batch.h"
+#include "request/internal_write.h"
+#include "request/stats.h"
+
+namespace kiwi::request {
+
+// --- the budget ---
+//
+// Counts the bytes that admitted writes may still add to the keyspace.
+//
+// Writes that are not applied yet must count, because ten writes that fit one by one may together
+// need more memory than there is.
+
+// The class is thread-safe. All sizes are in bytes.
+class MemoryBudget {
+ public:
+  explicit MemoryBudget(const keyspace::Keyspace* keyspace) : keyspace_(keyspace) {}
+
+  // Reserves `bytes`, or returns false if they do not fit. `limit` is maxmemory, or 0 for no limit.
+  // After a success, the caller must call Return once the write is applied or has failed.
+  bool Take(uint64_t limit, uint64_t bytes);
+  void Return(uint64_t bytes) { taken_.fetch_sub(bytes, std::memory_order_relaxed); }
+  // Returns how many bytes must be freed, beyond the pending evictions, before Take succeeds.
+  // Returns UINT64_MAX if `bytes` alone exceeds the limit.
+  uint64_t Missing(uint64_t limit, uint64_t bytes) const;
+  // Returns true if Take would succeed with no other write in flight.
+  bool FitsAlone(uint64_t limit, uint64_t bytes) const {
+    return MissingBeside(limit, bytes, 0) == 0;
+  }
+  // Freeing announces evictions that will free `bytes`, so that writes can already use that memory.
+  // Call Freed with the same number once the evictions are applied or have failed.
+  void Freeing(uint64_t bytes) { freeing_.fetch_add(bytes, std::memory_order_relaxed); }
+  void Freed(uint64_t bytes) { freeing_.fetch_sub(bytes, std::memory_order_relaxed); }
+  // Call this several times a second, so that Take need not sum up the keyspace while far below the
+  // limit.
+  void Measure(uint64_t limit);
+
+ private:
+  uint64_t MissingBeside(uint64_t limit, uint64_t bytes, uint64_t taken) const;
+
+  const keyspace::Keyspace* const keyspace_;
+  std::atomic<uint64_t> taken_{0};
+  std::atomic<uint64_t> freeing_{0};
+  // Half of the memory that Measure found free, minus the bytes taken since. Valid only for the
+  // limit in spare_limit_.
+  std::atomic<int64_t> spare_{0};
+  std::atomic<uint64_t> spare_limit_{0};
+};
+
+// --- eviction ---
+//
+// Evicts keys to stay below maxmemory, following maxmemory-policy (decision 024).
+//
+// The node that admits writes chooses the victims from the accesses that it has seen, and logs
+// their removal, so all nodes remove the same keys. A key that changes between the choice and the
+// removal is kept.
+
+// The class is thread-safe. Eviction may block on stripe locks, so the caller must hold none. The
+// victims' bytes count as free as soon as their removal is proposed.
+class Evictor {
+ public:
+  using OnReply = InternalWrite::Done;
+  struct Outcome {
+    uint64_t bytes = 0;
+    bool exhausted = false;  // Memory is missing, but no further key can be evicted.
+  };
+
+  // The arguments must outlive the evictor.
+  Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* budget, Stats* stats);
+
+  // Returns false if the policy is noeviction or maxmemory is 0.
+  bool enabled() const;
+  // Both return false unless the evictor is enabled.
+  bool OverLimit() const;
+  bool NearLimit() const;
+  // Makes room for a write that adds `bytes`. If the data are far above the limit, it stops soon
+  // after it has freed `bytes`.
+  Outcome EvictFor(uint64_t bytes);
+  // Evicts for about a millisecond, towards a mark below maxmemory. `expired_bytes` are already
+  // being freed by expiry. `on_reply` gets the result of each record, on the thread that applies or
+  // fails it. Returns true if more must be evicted. Call Node::Kick afterwards.
+  bool EvictAhead(uint64_t expired_bytes, const OnReply& on_reply);
+
+ private:
+  // A sampled key. Those with higher scores are evicted first.
+  struct Candidate {
+    uint64_t score = 0;
+    uint64_t bytes = 0;
+    int db = 0;
+    size_t name_begin = 0;  // An offset into names_.
+    size_t name_size = 0;
+  };
+  // Element i is the number of evictable keys in the stripes 0 to i.
+  using KeyTotals = std::array<uint64_t, keyspace::kStripeCount>;
+
+  uint64_t limit() const;
+  Outcome Evict(uint64_t bytes_min, uint64_t bytes_max, const OnReply& on_reply) KIWI_REQUIRES(mu_);
+  KeyTotals CountEvictable(keyspace::EvictionPolicy policy) const;
+  std::vector<Candidate> Sample(keyspace::EvictionPolicy policy, const KeyTotals& totals,
+                                size_t count) KIWI_REQUIRES(mu_);
+  // Proposes to evict the highest-scoring keys of a sample, up to about `bytes_max`. Returns their
+  // size in bytes.
+  uint64_t EvictWorst(keyspace::EvictionPolicy policy, const KeyTotals& totals, uint64_t bytes_max,
+                      const OnReply& on_reply) KIWI_REQUIRES(mu_) KIWI_EXCLUDES(chosen_mu_);
+
+  keyspace::Keyspace* const keyspace_;
+  raft::Node* const node_;
+  MemoryBudget* const budget_;
+  Stats* const stats_;
+
+  Mutex mu_;
+  Random random_ KIWI_GUARDED_BY(mu_);
+  std::string names_ KIWI_GUARDED_BY(mu_);  // The keys of the last sample.
+  Mutex chosen_mu_;
+  // Hashes of the keys whose eviction is in flight, so that no bytes count as free twice.
+  std::unordered_set<uint64_t> chosen_ KIWI_GUARDED_BY(chosen_mu_);
+};
+
+// --- reservations of requests ---
+
+// The class is thread-safe. Only the owner of a batch may pass it in.
+class MemoryLimiter {
+ public:
+  // The collaborators must outlive every call. `near_limit` is called often while a cache is nearly
+  // full, and must not block.
+  MemoryLimiter(keyspace::Keyspace* keyspace, raft::Node* node, Stats* stats,
+                std::function<void()> near_limit)
+      : keyspace_(keyspace),
+        node_(node),
+        near_limit_(std::move(near_limit)),
+        budget_(keyspace),
+        evictor_(keyspace, node, &budget_, stats) {}
+
+  // Reserves memory for the request, or for the queued commands if it is EXEC. Returns a step if
+  // the request must run again later, for example after an eviction. Otherwise
+  // `request.out_of_memory` says whether the reservation has failed.
+  std::optional<Step> Reserve(Batch& batch, Request& request);
+  // Reserves the bytes that a script is expected to add beyond its arguments, or kUnknownGrowth.
+  // The script runs even if they do not fit, but later writes of its pipeline then wait for it.
+  void Expect(Batch& batch, uint64_t bytes);
+  // Releases the reservations of a pass that was applied or has failed.
+  void Release(Batch& batch);
+  // Returns true if the data and the reservations exceed the limit.
+  bool Exceeded() { return limit_bytes() != 0 && !budget_.Take(limit_bytes(), 0); }
+
+  // Returns maxmemory, which is 0 if there is no limit.
+  uint64_t limit_bytes() const {
+    return static_cast<uint64_t>(keyspace_->Get(&keyspace::KeyspaceOptions::maxmemory));
+  }
+  MemoryBudget& budget() { return budget_; }
+  Evictor& evictor() { return evictor_; }
+
+ private:
+  struct Growth {
+    uint64_t input_bytes = 0;  // The total length of the arguments.
+    uint64_t bytes_max = 0;    // An upper bound, or commands::kUnknownGrowth.
+    // The part of the bound that is nearly exact, because the arguments state the value's size.
+    uint64_t demanded_bytes = 0;
+    bool depends_on_keys = false;
+  };
+
+  Growth Estimate(const Batch& batch, const Request& request, bool read_keys) const;
+  Growth EstimateQueue(const QueuedCommands& queue, bool read_keys) const;
+  uint64_t GrowthNow(const commands::Command& command, commands::Args args, int db_index) const;
+  bool NeverFits(const Growth& growth) const;
+  uint64_t RequiredBytes(const Growth& growth) const;
+  // A write that can add more than this would exceed the limit even on an empty server.
+  uint64_t GrowthBytesMax() const { return std::max<uint64_t>(limit_bytes(), kSmallWriteBytes); }
+  // `paid` means that keys were evicted for this very write, so the limit does not apply.
+  bool TryReserve(Batch& batch, const Growth& growth, bool paid = false);
+  bool IsBelowCeiling();
+  std::optional<Step> EvictOrWait(Batch& batch, Request& request, const Growth& growth);
+
+  keyspace::Keyspace* const keyspace_;
+  const raft::Node* const node_;
+  const std::function<void()> near_limit_;
+  MemoryBudget budget_;
+  Evictor evictor_;
+  std::atomic<uint64_t> overshoot_bytes_{0};
+  // See IsBelowCeiling. The ceiling is valid only for the maxmemory in ceiling_limit_.
+  std::atomic<uint64_t> ceiling_bytes_{0};
+  std::atomic<uint64_t> ceiling_limit_{0};
+};
+
+}  // namespace kiwi::request

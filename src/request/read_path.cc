@@ -1,0 +1,301 @@
+#include "request/read_path.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/random.h"
+#include "base/thresholds.h"
+#include "commands/core/handler_call.h"
+#include "commands/scripting/function.h"
+#include "request/command_kind.h"
+#include "request/dispatcher.h"
+#include "request/thread_state.h"
+
+namespace kiwi::request {
+
+using commands::Args;
+using commands::Command;
+using commands::CommandTable;
+using keyspace::AccessContext;
+using keyspace::LockMode;
+using keyspace::StripeLock;
+using protocol::ReplyWriter;
+
+namespace {
+
+// After writes have disturbed this many attempts, a read holds its stripes until it is complete.
+constexpr int kDeferredAttemptsMax = 2;
+
+thread_local Random t_random{EntropySeed()};
+
+LockMode SharedModeFor(const Call& call) {
+  return IsFast(call.command, call.args) ? LockMode::kSharedBriefly : LockMode::kShared;
+}
+
+}  // namespace
+
+Step ReadPath::Execute(Batch& batch, Request& request) {
+  const Call call = Call::Of(batch, request);
+  const Command& command = call.command;
+  const bool scans = command.Is(commands::kAllStripes) && !command.Is(commands::kFast);
+  const bool fast = !scans && IsFast(command, call.args);
+
+  if (batch.has_pending_writes()) {
+    // The request must see the writes, but only a short one may delay the applier. Its value may
+    // grow until then, so commands that combine several values are left out.
+    const bool reads_one_key = command.Is(commands::kReadOnly) &&
+                               !command.Is(commands::kBlocking) &&
+                               (command.spec->keys.last == 1 || call.args.size() == 2) &&
+                               command.spec->find_keys == nullptr;
+    if (!fast && !(reads_one_key && WritesStaySmall(batch) && IsShort(batch, request)))
+      return Step::kEndPass;
+    // The pending requests still use the connection's user, protocol and subscriptions. AUTH, RESET
+    // and all other commands that change these are forbidden in scripts.
+    if (command.Is(commands::kNoScript)) return Step::kEndPass;
+    if (command.Is(commands::kReadOnly) || command.Is(commands::Special::kPublish)) {
+      if (++batch.pass.attached_reads > kAttachedReadsMax) return Step::kEndPass;
+      return batch.LeaveToApplier(request, RequestState::kRead);
+    }
+  }
+  if (!command.Is(commands::kReadOnly)) {
+    auto* const deferred = command.Is(commands::Special::kSync) ? &batch.outcome.deferred : nullptr;
+    return batch.Answer(
+        request, [&](ReplyWriter& reply) { Run(batch, call, Now(nullptr), deferred, reply); });
+  }
+  if (!fast && CurrentLoop() != nullptr && (LoopIsLate() || !IsShort(batch, request))) {
+    return batch.MoveToWorker();
+  }
+  return AnswerRead(batch, request);
+}
+
+Step ReadPath::AnswerRead(Batch& batch, Request& request) {
+  const Call call = Call::Of(batch, request);
+  const MayBlock may_block = ThreadMayBlock();
+  std::string& replies = batch.outcome.replies;
+  const size_t begin = replies.size();
+  // A read of named keys cannot fail once it has found them, so its reply may be sent in portions.
+  const size_t bytes_max =
+      call.command.Is(commands::kAllStripes) ? std::string::npos : kPassReplyBytesMax;
+  CommandRecorder::Scope scope(recorder_, batch, call, replies);
+
+  for (int attempt = 0;; ++attempt) {
+    ReplyWriter reply(&replies, request.resp_version);
+    keyspace::DueKeys due = NewDueKeys();
+    commands::DeferredReply deferred(may_block);
+    Lookups lookups;
+    {
+      const StripeLock lock(*keyspace_, CommandTable::Stripes(call.command, call.args),
+                            SharedModeFor(call), may_block);
+      if (!lock.held()) return batch.MoveToWorker();
+      if (SlotsChanged(batch)) return Step::kEndPass;
+      const HoldingStripes holding;
+      Attempt(batch.session(), call, Now(&due), &lookups,
+              attempt < kDeferredAttemptsMax ? &deferred : nullptr, reply);
+    }
+    const bool complete = !deferred.refused() && WriteDeferred(deferred, &replies, bytes_max);
+    const bool must_expire = MustExpireFirst(batch, request, due);
+    if (complete && !must_expire) {
+      scope.NoteUnwritten(deferred.bytes());
+      Report(lookups);
+      scope.Finish();
+      batch.MarkAnswered(request, begin);
+      if (deferred.pending() && !request.suppressed) batch.outcome.deferred = std::move(deferred);
+      return Step::kDone;
+    }
+    replies.resize(begin);
+    if (deferred.refused()) return batch.MoveToWorker();
+    if (must_expire) return ExpireFirst(batch, request, due);
+  }
+}
+
+std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
+  const Call call = Call::Of(batch, request);
+  if (!MayBeNoOp(call.command, call.args) || batch.has_pending_writes() || batch.next_blocks()) {
+    return std::nullopt;
+  }
+  if (batch.pass.read_grant < ReadGrant::kQuorum && !node_->ReadAllowed()) return std::nullopt;
+  // The write's guard checks the user.
+  if (!batch.session().login.is_current()) return std::nullopt;
+  if (CurrentLoop() != nullptr && !IsShort(batch, request)) return batch.MoveToWorker();
+
+  std::string& replies = batch.outcome.replies;
+  const size_t begin = replies.size();
+  CommandRecorder::Scope scope(recorder_, batch, call, replies);
+  {
+    const StripeLock lock(*keyspace_, CommandTable::Stripes(call.command, call.args),
+                          SharedModeFor(call), ThreadMayBlock());
+    if (!lock.held() || SlotsChanged(batch)) return std::nullopt;
+    keyspace::DueKeys due = NewDueKeys();
+    ReplyWriter reply(&replies, request.resp_version);
+    const bool answered = commands::AnswerNoOp(
+        *keyspace_, call.command, {.args = call.args, .db = call.db, .access = Now(&due)}, reply);
+    // Deleting an expired key is a change.
+    if (!answered || !due.expired().empty()) {
+      replies.resize(begin);
+      return std::nullopt;
+    }
+  }
+  scope.Finish();
+  batch.MarkAnswered(request, begin);
+  return Step::kDone;
+}
+
+// Scripts are not checked, because they may take long in the applier anyway.
+bool ReadPath::MayEnlarge(const Command& command, Args args, int db) const {
+  if (!command.Is(commands::kWrite) || command.Is(commands::kScript)) return false;
+  if (command.Is(commands::kAllStripes | commands::kLogged) ||
+      command.Is(commands::Special::kOnce) || commands::ChangesFunctions(command)) {
+    return true;
+  }
+  if (command.spec->events.rule == commands::EventRule::kMoves)
+    return !NamesSmallValues(*keyspace_, command, args, db, Now(nullptr));
+  if (command.spec->growth == nullptr) return false;
+  const uint64_t growth = commands::GrowthOf(command, args, nullptr);
+  return growth > kShortGrowth && !NamesSmallValues(*keyspace_, command, args, db, Now(nullptr));
+}
+
+bool ReadPath::WritesStaySmall(Batch& batch) const {
+  const auto may_enlarge = [this](const QueuedCommands::Queued& queued) {
+    return MayEnlarge(*queued.command, queued.Args(), queued.db);
+  };
+  for (size_t& i = batch.pass.small_end; i < batch.pass.next; ++i) {
+    const Request& request = batch.requests[i];
+    if (request.state == RequestState::kWrite &&
+        MayEnlarge(*request.command, batch.ArgsOf(request), request.db))
+      return false;
+    if (request.state == RequestState::kExec &&
+        std::ranges::any_of(request.transaction->queue.commands(), may_enlarge))
+      return false;
+  }
+  return true;
+}
+
+// Returns true if a net loop may run the request itself.
+bool ReadPath::IsShort(Batch& batch, const Request& request) const {
+  const Args args = batch.ArgsOf(request);
+  return IsFast(*request.command, args) ||
+         (++batch.pass.small_calls <= kSmallCallsMax &&
+          NamesSmallValues(*keyspace_, *request.command, args, request.db, Now(nullptr)));
+}
+
+size_t ReadPath::Prefetch(const Batch& batch, size_t first) {
+  constexpr size_t kRequestsMin = 4;
+  const bool reads_now = !batch.has_pending_writes() && !batch.session().in_transaction();
+  if (batch.requests.size() - first < kRequestsMin || !reads_now) return batch.requests.size();
+  UpcomingKeys keys;
+  std::string_view previous_key;
+  size_t end = first;
+  for (; end < batch.requests.size() && end - first < keyspace::Prefetch::kKeysMax; ++end) {
+    const Request& request = batch.requests[end];
+    const Args args = batch.ArgsOf(request);
+    if (request.command == nullptr ||
+        !(request.command->Is(commands::kReadOnly) || MayBeNoOp(*request.command, args))) {
+      break;
+    }
+    // Many pipelines work on the elements of one key.
+    if (end > first && args.size() > 1 && args[1] == previous_key) {
+      const std::string_view element = ElementHint(*request.command, args);
+      if (!element.empty()) keys.AddElement(*keyspace_, element);
+      continue;
+    }
+    if (!keys.Add(*keyspace_, batch.session().db(), request, args)) break;
+    previous_key = args[1];
+  }
+  if (end - first < kRequestsMin) return end + 1;
+  keys.Prefetch(*keyspace_);
+  return end;
+}
+
+void ReadPath::Run(Batch& batch, const Call& call, const AccessContext& access,
+                   commands::DeferredReply* deferred, ReplyWriter& reply) {
+  CommandRecorder::Scope scope(recorder_, batch, call, reply.buffer());
+  Lookups lookups;
+  Attempt(batch.session(), call, access, &lookups, deferred, reply);
+  Report(lookups);
+  scope.Finish();
+}
+
+void ReadPath::Attempt(SessionState& session, const Call& call, AccessContext access,
+                       Lookups* lookups, commands::DeferredReply* deferred, ReplyWriter& reply,
+                       commands::ScriptRun* script) {
+  access.notes_access = session.Touches(call.command);
+  access.lookups = &lookups->counts;
+  if (events_->wants_misses()) access.missed = &lookups->missed;
+  CallHandler(*keyspace_, call.command,
+              {.args = call.args,
+               .db = call.db,
+               .access = access,
+               .seed = t_random.Next(),
+               .session = &session,
+               .server = server_,
+               .deferred = deferred,
+               .script = script},
+              reply);
+  // Changing an ACL user closes its subscribers, but misses one that was admitted and is not yet
+  // registered.
+  if (call.command.Is(commands::Special::kSubscribe) && session.subscriptions().any() &&
+      !session.login.unrestricted() &&
+      (!session.login.Refresh() ||
+       session.user().permissions.Check(call.command, call.args, call.db))) {
+    session.pushes.get()->End();
+  }
+  // The recorder tracks a script when the script reads.
+  if (call.tracked && call.command.Is(commands::kReadOnly) && !call.command.Is(commands::kScript)) {
+    session.tracking().NoteRead(call.command, call.args);
+  }
+}
+
+void ReadPath::Report(const Lookups& lookups) {
+  StatsBlock& counters = recorder_->counters();
+  counters.Add(Counter::kKeyspaceHits, lookups.counts.hits);
+  counters.Add(Counter::kKeyspaceMisses, lookups.counts.misses);
+  if (!lookups.missed.empty()) events_->OnKeysMissed(lookups.missed);
+}
+
+bool ReadPath::WriteDeferred(commands::DeferredReply& deferred, std::string* replies,
+                             size_t bytes_max) {
+  if (!deferred.pending()) return true;
+  server_->debug->BeforeDeferredReply();
+  return deferred.Run(replies, bytes_max);
+}
+
+AccessContext ReadPath::Now(keyspace::DueKeys* due) const {
+  const raft::EntryTime time = node_->ReadTime();
+  return {.now_ms = time.now_ms,
+          .unix_offset_ms = time.unix_offset_ms,
+          .access_s = access_s_.load(std::memory_order_relaxed),
+          .due = due};
+}
+
+// A key that expired after the last entry must be deleted before a client sees it gone, or it could
+// come back after a failover. As in Redis, a read also deletes the keys that CLIENT PAUSE has left.
+bool ReadPath::MustExpireFirst(const Batch& batch, const Request& request,
+                               const keyspace::DueKeys& due) const {
+  return MayExpire(batch, request, due) &&
+         (due.any() || (expired_left_.load(std::memory_order_relaxed) && !dispatcher_->paused()));
+}
+
+// A read waits only once, or keys that keep expiring could delay it forever. While the log takes no
+// writes, the replicated clock stands still and the keys stay readable. Weak reads need no leader,
+// so they do not wait either.
+bool ReadPath::MayExpire(const Batch& batch, const Request& request,
+                         const keyspace::DueKeys& due) const {
+  return !due.expired().empty() && !request.expiry_proposed && !node_->storage_failed() &&
+         batch.session().consistency().level == commands::ReadLevel::kLinearizable;
+}
+
+Step ReadPath::ExpireFirst(Batch& batch, Request& request, const keyspace::DueKeys& due) {
+  request.expiry_proposed = true;
+  if (dispatcher_->paused()) {
+    // The keys stay, but an entry with the current time hides them.
+    expired_left_.store(true, std::memory_order_relaxed);
+    return batch.AwaitBarrier();
+  }
+  std::vector<Removal> removals;
+  for (const keyspace::DueKeys::Key& expired : due.expired()) {
+    removals.push_back({.db = expired.db, .key = expired.key});
+  }
+  return batch.RemoveFirst(std::move(removals));
+}
+
+}  // namespace kiwi::request

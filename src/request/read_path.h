@@ -1,0 +1,107 @@
+// Runs the commands that do not go through the log: reads, no-op writes, and commands without keys.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "commands/views/server_view.h"
+#include "keyspace/due_keys.h"
+#include "keyspace/keyspace.h"
+#include "keyspace/slot_states.h"
+#include "pubsub/keyspace_events.h"
+#include "raft/node/node.h"
+#include "request/batch.h"
+#include "request/command_recorder.h"
+#include "request/dispatcher.h"
+
+namespace kiwi::request {
+
+// The class is thread-safe. Only the owner of a batch may pass it in.
+class ReadPath {
+ public:
+  // The lookups of one call. They are reported only if its reply is kept.
+  struct Lookups {
+    keyspace::LookupCounts counts;
+    std::vector<keyspace::MissedKey> missed;
+  };
+
+  // The collaborators must outlive every call.
+  ReadPath(keyspace::Keyspace* keyspace, raft::Node* node, commands::ServerView* server,
+           const Dispatcher* dispatcher, pubsub::KeyspaceEvents* events, CommandRecorder* recorder)
+      : keyspace_(keyspace),
+        node_(node),
+        server_(server),
+        dispatcher_(dispatcher),
+        events_(events),
+        recorder_(recorder) {}
+
+  // Runs an admitted request, or attaches it to the log position of the pass's pending writes.
+  Step Execute(Batch& batch, Request& request);
+  // Returns false if a pending write of the pass may create a large value, or change scripts or
+  // functions.
+  bool WritesStaySmall(Batch& batch) const;
+  // Answers a write that changes nothing, such as SADD of an existing member, without the log.
+  // Returns nullopt if the write must be logged.
+  std::optional<Step> AnswerNoOpWrite(Batch& batch, Request& request);
+  // Prefetches the keys of the requests from `first` on. Returns the first request that it left
+  // out.
+  size_t Prefetch(const Batch& batch, size_t first);
+
+  // Runs and reports a call whose stripes are held. Large parts of the reply go to `deferred`,
+  // unless it is null.
+  void Run(Batch& batch, const Call& call, const keyspace::AccessContext& access,
+           commands::DeferredReply* deferred, protocol::ReplyWriter& reply);
+  // The two halves of Run, for callers that may discard the reply.
+  void Attempt(SessionState& session, const Call& call, keyspace::AccessContext access,
+               Lookups* lookups, commands::DeferredReply* deferred, protocol::ReplyWriter& reply,
+               commands::ScriptRun* script = nullptr);
+  void Report(const Lookups& lookups);
+  // Appends deferred parts until `replies` has `bytes_max`. Returns false if the read must be
+  // repeated.
+  bool WriteDeferred(commands::DeferredReply& deferred, std::string* replies, size_t bytes_max);
+
+  // Returns the context of a read that happens now. The caller holds the stripes, so that the time
+  // is not older than the data. `due` collects the expired keys that the read meets, and may be
+  // null.
+  keyspace::AccessContext Now(keyspace::DueKeys* due) const;
+  keyspace::DueKeys NewDueKeys() const { return keyspace::DueKeys(&node_->running_clock()); }
+  // Sets the replicated time that reads store in keys. The cron calls it several times a second.
+  void SetAccessSecond(int64_t second) {
+    access_s_.store(static_cast<uint32_t>(second), std::memory_order_relaxed);
+  }
+
+  // Returns true if the slot states have changed since the pass began. The next pass must then
+  // admit the request again. The result stays valid while the caller holds a stripe.
+  bool SlotsChanged(const Batch& batch) const {
+    return keyspace_->slots().version() != batch.pass.slots_version;
+  }
+  // Returns true if the log must delete keys of `due` before the request is answered.
+  bool MustExpireFirst(const Batch& batch, const Request& request,
+                       const keyspace::DueKeys& due) const;
+  // Returns true if `due` has keys and the request may wait for their deletion.
+  bool MayExpire(const Batch& batch, const Request& request, const keyspace::DueKeys& due) const;
+  // Ends the pass with the deletions. The request runs again in the next pass.
+  Step ExpireFirst(Batch& batch, Request& request, const keyspace::DueKeys& due);
+  // Notes that all keys that expired during a CLIENT PAUSE are deleted, so reads can stop deleting
+  // them.
+  void NoneExpiredLeft() { expired_left_.store(false, std::memory_order_relaxed); }
+
+ private:
+  Step AnswerRead(Batch& batch, Request& request);
+  bool MayEnlarge(const commands::Command& command, commands::Args args, int db) const;
+  bool IsShort(Batch& batch, const Request& request) const;
+
+  keyspace::Keyspace* const keyspace_;
+  raft::Node* const node_;
+  commands::ServerView* const server_;
+  const Dispatcher* const dispatcher_;
+  pubsub::KeyspaceEvents* const events_;
+  CommandRecorder* const recorder_;
+  std::atomic<uint32_t> access_s_{0};
+  std::atomic<bool> expired_left_{false};
+};
+
+}  // namespace kiwi::request

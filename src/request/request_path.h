@@ -1,0 +1,93 @@
+// Owns and connects the stages that a request passes between its session and the log. The batch
+// runner drives a batch through them, and the applier uses them to answer this node's clients.
+#pragma once
+
+#include <functional>
+#include <utility>
+
+#include "request/admission.h"
+#include "request/blocking.h"
+#include "request/command_recorder.h"
+#include "request/dispatcher.h"
+#include "request/maxmemory.h"
+#include "request/read_path.h"
+#include "request/script_runner.h"
+#include "request/transaction_runner.h"
+
+namespace kiwi::request {
+
+// All members are thread-safe.
+struct RequestPath {
+  // The pointers must outlive every call. Only `keyspace`, `node` and `users` must be constructed
+  // before the path is.
+  struct Dependencies {
+    keyspace::Keyspace* keyspace;
+    raft::Node* node;
+    Clock* clock;
+    commands::ServerView* server;
+    acl::AclUsers* users;
+    acl::AuditLog* audit;
+    pubsub::Pubsub* pubsub;
+    pubsub::Monitors* monitors;
+    pubsub::KeyspaceEvents* events;
+    const ClientGate* gate;
+    Breaker* breaker;
+    Dispatcher* dispatcher;
+    Backpressure* backpressure;
+    Stats* stats;
+    bool cluster_enabled;
+    CommandRecorder::OnSlow on_slow;
+    std::function<void()> near_memory_limit;  // See MemoryLimiter.
+    TransactionRunner::SettingsWriteOf settings_write_of;
+  };
+
+  explicit RequestPath(Dependencies in)
+      : keyspace(*in.keyspace),
+        node(*in.node),
+        server(*in.server),
+        pubsub(*in.pubsub),
+        gate(*in.gate),
+        breaker(*in.breaker),
+        dispatcher(*in.dispatcher),
+        backpressure(*in.backpressure),
+        recorder(in.stats, in.monitors, &in.users->log(), in.audit, in.clock,
+                 std::move(in.on_slow)),
+        memory(&keyspace, &node, in.stats, std::move(in.near_memory_limit)),
+        redirect(&node, &keyspace.slots()),
+        authorizer(&node, &keyspace, in.users, &gate, &recorder),
+        admission(&node, &authorizer, &gate, &keyspace.slots(),
+                  in.cluster_enabled ? &redirect : nullptr, &breaker, &memory, &recorder),
+        reads(&keyspace, &node, in.server, &dispatcher, in.events, &recorder),
+        scripts(&keyspace, &pubsub, &admission, &memory, &reads, &recorder),
+        transactions(&keyspace, &node, &admission, &memory, &reads, &scripts, &recorder,
+                     in.settings_write_of),
+        replica_waits(&node, in.clock, &dispatcher),
+        slot_waits(&keyspace.slots(), in.clock, &dispatcher),
+        blocked(in.clock, &dispatcher),
+        blocking(&keyspace, &blocked, &replica_waits, &dispatcher, &reads, &recorder,
+                 &node.running_clock()) {}
+
+  keyspace::Keyspace& keyspace;
+  raft::Node& node;
+  const commands::ServerView& server;
+  pubsub::Pubsub& pubsub;
+  const ClientGate& gate;
+  Breaker& breaker;
+  Dispatcher& dispatcher;
+  Backpressure& backpressure;
+
+  CommandRecorder recorder;
+  MemoryLimiter memory;
+  Redirect redirect;
+  Authorizer authorizer;
+  Admission admission;
+  ReadPath reads;
+  ScriptRunner scripts;
+  TransactionRunner transactions;
+  ReplicaWaits replica_waits;
+  SlotWaits slot_waits;
+  BlockedClients blocked;
+  BlockingController blocking;
+};
+
+}  // namespace kiwi::request

@@ -1,0 +1,297 @@
+#include "request/script_runner.h"
+
+#include <string>
+#include <unordered_map>
+#include <utility>
+#include <vector>
+
+#include "base/thresholds.h"
+#include "commands/core/renames.h"
+#include "commands/scripting/receiver_counts.h"
+#include "commands/scripting/script_host.h"
+#include "commands/session/pubsub.h"
+#include "request/errors.h"
+#include "request/thread_state.h"
+#include "script/function.h"
+
+namespace kiwi::request {
+
+using commands::Args;
+using commands::ScriptAdmission;
+using commands::ScriptRun;
+using commands::ScriptTarget;
+
+namespace {
+
+bool AllowsWrites(const commands::Command& command, const ScriptTarget& target) {
+  return command.Is(commands::kWrite) && (target.flags & script::kNoWrites) == 0;
+}
+
+uint64_t ExtraBytes(const ScriptTarget& target) {
+  return target.program == nullptr
+             ? commands::kUnknownGrowth
+             : target.program->habits.extra_bytes.load(std::memory_order_relaxed);
+}
+
+// Returns true for a function, or a script with a shebang line, that lacks the flag no-writes.
+bool DeclaresWrites(const ScriptTarget& target) {
+  return target.program != nullptr &&
+         (target.flags & (script::kUndeclared | script::kNoWrites)) == 0;
+}
+
+// Returns true if the call names a script that the pass's pending writes may store or flush.
+bool DependsOnPendingWrites(const Batch& batch, Args args, const ScriptTarget& target) {
+  if (!batch.has_pending_writes() || target.replicated) return false;
+  const bool brings_text = target.program != nullptr && args[1] == target.program->text;
+  return !brings_text;
+}
+
+// Returns true if the call may publish before an earlier PUBLISH of the pass is sent. That message
+// is sent when its entry is applied here, and other nodes may have run the script by then.
+bool MayOvertakePublish(const Batch& batch, Args args, const ScriptTarget& target) {
+  return batch.pass.attached_reads > 0 && MayPublish(args, target);
+}
+
+}  // namespace
+
+Step ScriptRunner::Execute(Batch& batch, Request& request) {
+  const Args args = batch.ArgsOf(request);
+  const ScriptTarget target = commands::FindScript(args, keyspace_->scripts());
+  const bool may_write = target.program != nullptr && AllowsWrites(*request.command, target);
+  if (!may_write && batch.has_pending_writes()) return Attach(batch, request, target);
+  if (DependsOnPendingWrites(batch, args, target)) return Step::kEndPass;
+  if (may_write && target.program->habits.writes.load(std::memory_order_relaxed) &&
+      admission_->WriteError(request).empty()) {
+    return Log(batch, request, target);
+  }
+
+  if (batch.has_pending_writes()) return Step::kEndPass;
+  if (const std::optional<Step> step = admission_->AdmitRead(batch, request)) return *step;
+  // A cache evicts only when the script turns out to write.
+  request.out_of_memory = may_write && !memory_->evictor().enabled() && memory_->Exceeded();
+  if (const std::optional<Step> step = AdmitFlags(batch, request, target)) return *step;
+  if (const std::optional<Step> step = AttemptAsRead(batch, request, target)) return *step;
+  target.program->habits.writes.store(true, std::memory_order_relaxed);
+  return Log(batch, request, target);
+}
+
+// Leaves a script that cannot write to the applier, if its last call was short.
+Step ScriptRunner::Attach(Batch& batch, Request& request, const ScriptTarget& target) {
+  if (target.program == nullptr || target.program->habits.slow.load(std::memory_order_relaxed) ||
+      !reads_->WritesStaySmall(batch) || ++batch.pass.attached_reads > kAttachedReadsMax) {
+    return Step::kEndPass;
+  }
+  if (const std::optional<Step> step = AdmitFlags(batch, request, target)) return *step;
+  batch.pass.slow = true;  // This call may be slow, and the applier cannot abandon it.
+  return batch.LeaveToApplier(request, RequestState::kRead);
+}
+
+void ScriptRunner::RunInPlace(Batch& batch, const Request& request, const Call& call,
+                              const keyspace::AccessContext& access, protocol::ReplyWriter& reply) {
+  const ScriptTarget target = commands::FindScript(call.args, keyspace_->scripts());
+  ScriptRun run{.target = target,
+                .held = keyspace::StripeSet::All(),
+                .budget = keyspace::kApplyLimitMax,
+                .admission = AdmissionOf(request)};
+  const size_t begin = reply.buffer().size();
+  CommandRecorder::Scope scope(recorder_, batch, call, reply.buffer());
+  ReadPath::Lookups lookups;
+  reads_->Attempt(batch.session(), call, access, &lookups, nullptr, reply, &run);
+  if (run.end != ScriptRun::End::kAnswered) {
+    // Another client has replaced the function since the call was attached.
+    reply.buffer().resize(begin);
+    reply.Error("TRYAGAIN The function has just been replaced by one that writes");
+  }
+  reads_->Report(lookups);
+  scope.Finish();
+}
+
+// A script with a shebang line declares what it does, and is rejected before it runs. Other scripts
+// fail only when they write.
+std::optional<Step> ScriptRunner::AdmitFlags(Batch& batch, Request& request,
+                                             const ScriptTarget& target) {
+  if (admission_->cluster_enabled() && (target.flags & script::kNoCluster) != 0) {
+    return recorder_->Reject(batch, request,
+                             "ERR Can not run script on cluster, 'no-cluster' flag is set.");
+  }
+  if (!DeclaresWrites(target)) return std::nullopt;
+  if (const std::optional<Step> step = admission_->AdmitWrite(batch, request)) return step;
+  if (request.out_of_memory && (target.flags & script::kAllowOom) == 0) {
+    return recorder_->Reject(batch, request, kOutOfMemoryError);
+  }
+  return std::nullopt;
+}
+
+std::optional<Step> ScriptRunner::AdmitQueued(Batch& batch, Request& request) {
+  if (admission_->WriteError(request).empty() ||
+      !DeclaresWrites(commands::FindScript(batch.ArgsOf(request), keyspace_->scripts()))) {
+    return std::nullopt;
+  }
+  return admission_->AdmitWrite(batch, request);
+}
+
+// Returns nullopt if the script writes.
+std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
+                                                const ScriptTarget& target) {
+  const Call call = Call::Of(batch, request);
+  const MayBlock may_block = ThreadMayBlock();
+  keyspace::StripeSet stripes = commands::NamedStripes(call.args);
+  if (target.program != nullptr) {
+    const keyspace::ProgramHabits& habits = target.program->habits;
+    if (may_block == MayBlock::kNo && habits.slow.load(std::memory_order_relaxed))
+      return batch.MoveToWorker();
+    if (habits.other_keys.load(std::memory_order_relaxed)) stripes.AddAll();
+  }
+  std::string& replies = batch.outcome.replies;
+  const size_t begin = replies.size();
+
+  for (;;) {
+    CommandRecorder::Scope scope(recorder_, batch, call, replies);
+    keyspace::DueKeys due = reads_->NewDueKeys();
+    ScriptRun run{.target = target,
+                  .held = stripes,
+                  .budget = may_block == MayBlock::kNo ? commands::kQuickScriptWork
+                                                       : keyspace::kApplyLimitMax,
+                  .admission = AdmissionOf(request)};
+    ReadPath::Lookups lookups;
+    {
+      const keyspace::StripeLock lock(*keyspace_, stripes, keyspace::LockMode::kShared, may_block);
+      if (!lock.held()) return batch.MoveToWorker();
+      const HoldingStripes holding;
+      protocol::ReplyWriter reply(&replies, request.resp_version);
+      reads_->Attempt(batch.session(), call, reads_->Now(&due), &lookups, nullptr, reply, &run);
+    }
+    // Check after the run, because a script without keys holds no stripe.
+    if (reads_->SlotsChanged(batch)) {
+      replies.resize(begin);
+      return Step::kEndPass;
+    }
+    if (run.end == ScriptRun::End::kAnswered && !reads_->MustExpireFirst(batch, request, due)) {
+      reads_->Report(lookups);
+      scope.Finish();
+      batch.MarkAnswered(request, begin);
+      return Step::kDone;
+    }
+    replies.resize(begin);
+    switch (run.end) {
+      case ScriptRun::End::kAnswered:
+        return reads_->ExpireFirst(batch, request, due);
+      case ScriptRun::End::kWrites:
+        return std::nullopt;
+      case ScriptRun::End::kSlow:
+        return batch.MoveToWorker();
+      case ScriptRun::End::kOtherKeys:
+        target.program->habits.other_keys.store(true, std::memory_order_relaxed);
+        stripes.AddAll();
+    }
+  }
+}
+
+ScriptAdmission ScriptRunner::AdmissionOf(const Request& request) const {
+  return {.out_of_memory = request.out_of_memory,
+          .cluster_mode = admission_->cluster_enabled(),
+          .allow_all = commands::ScriptHost::AllowsAll(),
+          .write_error = admission_->WriteError(request),
+          .renames = commands::Renames::Local().encoded()};
+}
+
+// Returns the logged form of the call `args`, which belongs to `request`. The views live as long as
+// the batch.
+std::vector<std::string_view> ScriptRunner::LoggedArgs(Batch& batch, const Request& request,
+                                                       Args args,
+                                                       const ScriptTarget& target) const {
+  const bool may_publish = MayPublish(args, target);
+  const std::string receivers = commands::ReceiverCounts::Encode(
+      *pubsub_, may_publish ? commands::ScriptInputs(args) : Args());
+  ScriptAdmission admission = AdmissionOf(request);
+  admission.receivers = receivers;
+  if (may_publish) admission.barrier = pubsub_->Barrier();
+  return commands::LoggedScriptArgs(
+      args, batch.requests.Keep(LoggedScriptName(args, target, batch.session().user(), admission)));
+}
+
+Step ScriptRunner::Log(Batch& batch, Request& request, const ScriptTarget& target) {
+  if (const std::optional<Step> step = memory_->Reserve(batch, request)) return *step;
+  if (const auto step = Prepare(batch, request, batch.ArgsOf(request), target)) return *step;
+  return batch.LogWrite(request);
+}
+
+std::optional<Step> ScriptRunner::PrepareInner(Batch& batch, Request& request, Args args) {
+  const ScriptTarget target = commands::FindScript(args, keyspace_->scripts());
+  if (DependsOnPendingWrites(batch, args, target)) return Step::kEndPass;
+  return Prepare(batch, request, args, target);
+}
+
+// Sets `request.logged_args` to the logged form of `args`, unless it returns a step.
+std::optional<Step> ScriptRunner::Prepare(Batch& batch, Request& request, Args args,
+                                          const ScriptTarget& target) {
+  if (MayOvertakePublish(batch, args, target)) return Step::kEndPass;
+  if (std::optional<Step> step = AdmitFlags(batch, request, target)) return step;
+  std::vector<std::string_view> logged = LoggedArgs(batch, request, args, target);
+  if (std::optional<Step> step = admission_->AdmitSize(batch, request, logged[1].size()))
+    return step;
+  request.logged_args = std::move(logged);
+  memory_->Expect(batch, ExtraBytes(target));
+  if (target.program != nullptr)
+    batch.pass.slow |= target.program->habits.slow.load(std::memory_order_relaxed);
+  return std::nullopt;
+}
+
+std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec) {
+  // An EVAL may bring a new script for a later EVALSHA of the same transaction.
+  std::unordered_map<std::string_view, ScriptTarget> new_scripts;
+  QueuedCommands& queue = batch.session().multi.queue;
+  size_t writes = 0;
+  size_t logged_bytes = batch.session().multi.bytes();
+  bool may_publish = false;
+  for (size_t i = 0; i < queue.size(); ++i) {
+    const QueuedCommands::Queued& queued = queue.commands()[i];
+    if (!queued.is_write()) continue;
+    ++writes;
+    if (!queued.command->Is(commands::kScript)) continue;
+    const std::vector<std::string_view> args = queued.Args();
+    ScriptTarget target = commands::FindScript(args, keyspace_->scripts());
+    if (DependsOnPendingWrites(batch, args, target)) return Step::kEndPass;
+    const auto brought = target.replicated ? new_scripts.end() : new_scripts.find(args[1]);
+    if (brought != new_scripts.end()) {
+      target = brought->second;
+      brought->second.replicated = true;  // The first EVALSHA stores the script on all nodes.
+    } else if (target.script != nullptr && !target.replicated) {
+      new_scripts.try_emplace(target.name, target);
+    }
+    if (MayOvertakePublish(batch, args, target)) return Step::kEndPass;
+    if (const std::optional<Step> step = AdmitFlags(batch, exec, target)) return step;
+    // A script that ran out of memory after another write would leave the transaction half done.
+    if (exec.out_of_memory && writes > 1 && (target.flags & script::kUndeclared) != 0) {
+      return recorder_->Reject(batch, exec, kOutOfMemoryError);
+    }
+    memory_->Expect(batch, ExtraBytes(target));
+    may_publish = may_publish || MayPublish(args, target);
+    queue.SetLoggedArgs(i, LoggedArgs(batch, exec, args, target));
+    logged_bytes += queued.logged_args[1].size();
+    if (const std::optional<Step> step = admission_->AdmitSize(batch, exec, logged_bytes))
+      return step;
+  }
+  if (may_publish) LogQueuedMessages(batch);
+  return std::nullopt;
+}
+
+// Sends the transaction's other messages through the log too, so that all of them arrive in order.
+void ScriptRunner::LogQueuedMessages(Batch& batch) const {
+  const std::string_view barrier = batch.requests.Keep(std::to_string(pubsub_->Barrier()));
+  QueuedCommands& queue = batch.session().multi.queue;
+  for (size_t i = 0; i < queue.size(); ++i) {
+    const QueuedCommands::Queued& queued = queue.commands()[i];
+    if (!queued.command->Is(commands::Special::kPublish)) continue;
+    const uint64_t receivers = pubsub_->Receivers(PublishedKind(*queued.command), queued.args[1]);
+    queue.SetLoggedArgs(i,
+                        LoggedPublishArgs(*queued.command, queued.Args(),
+                                          batch.requests.Keep(std::to_string(receivers)), barrier));
+  }
+}
+
+bool ScriptRunner::MayWrite(const commands::Command& command, Args args) const {
+  return AllowsWrites(command, commands::FindScript(args, keyspace_->scripts()));
+}
+
+}  // namespace kiwi::request

@@ -1,0 +1,74 @@
+// Runs scripts and functions. A call begins as a read on this node. At its first write that attempt
+// is discarded, and the call goes through the log and runs on every node.
+#pragma once
+
+#include <optional>
+#include <string_view>
+#include <vector>
+
+#include "commands/scripting/script_call.h"
+#include "commands/views/pubsub_view.h"
+#include "keyspace/keyspace.h"
+#include "request/admission.h"
+#include "request/batch.h"
+#include "request/command_recorder.h"
+#include "request/maxmemory.h"
+#include "request/read_path.h"
+
+namespace kiwi::request {
+
+// The class is thread-safe. Only the owner of a batch may pass it in.
+class ScriptRunner {
+ public:
+  // The collaborators must outlive every call.
+  ScriptRunner(keyspace::Keyspace* keyspace, commands::PubsubView* pubsub, Admission* admission,
+               MemoryLimiter* memory, ReadPath* reads, CommandRecorder* recorder)
+      : keyspace_(keyspace),
+        pubsub_(pubsub),
+        admission_(admission),
+        memory_(memory),
+        reads_(reads),
+        recorder_(recorder) {}
+
+  // Runs an admitted EVAL, EVALSHA or FCALL, or a read-only variant.
+  Step Execute(Batch& batch, Request& request);
+  // Runs and reports a script that is not logged because it cannot write. It is attached to a pass
+  // or part of a transaction. The caller holds all stripes.
+  void RunInPlace(Batch& batch, const Request& request, const Call& call,
+                  const keyspace::AccessContext& access, protocol::ReplyWriter& reply);
+  // Rejects a call inside MULTI if its program declares writes and this node refuses them. Returns
+  // nullopt otherwise.
+  std::optional<Step> AdmitQueued(Batch& batch, Request& request);
+  // Gives the scripts and messages of `exec` their form for the log, after its memory was reserved.
+  // Returns a step if EXEC must wait or has been rejected.
+  std::optional<Step> PrepareQueued(Batch& batch, Request& exec);
+  // Sets `request.logged_args` to the logged form of the script call `args` that the request wraps,
+  // after its memory was reserved. Returns a step if the request must wait or has been rejected.
+  std::optional<Step> PrepareInner(Batch& batch, Request& request, commands::Args args);
+  // Returns false if the command or the flags of its script forbid writing.
+  bool MayWrite(const commands::Command& command, commands::Args args) const;
+
+ private:
+  Step Attach(Batch& batch, Request& request, const commands::ScriptTarget& target);
+  std::optional<Step> AdmitFlags(Batch& batch, Request& request,
+                                 const commands::ScriptTarget& target);
+  std::optional<Step> AttemptAsRead(Batch& batch, Request& request,
+                                    const commands::ScriptTarget& target);
+  Step Log(Batch& batch, Request& request, const commands::ScriptTarget& target);
+  std::optional<Step> Prepare(Batch& batch, Request& request, commands::Args args,
+                              const commands::ScriptTarget& target);
+  commands::ScriptAdmission AdmissionOf(const Request& request) const;
+  std::vector<std::string_view> LoggedArgs(Batch& batch, const Request& request,
+                                           commands::Args args,
+                                           const commands::ScriptTarget& target) const;
+  void LogQueuedMessages(Batch& batch) const;
+
+  keyspace::Keyspace* const keyspace_;
+  commands::PubsubView* const pubsub_;
+  Admission* const admission_;
+  MemoryLimiter* const memory_;
+  ReadPath* const reads_;
+  CommandRecorder* const recorder_;
+};
+
+}  // namespace kiwi::request

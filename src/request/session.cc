@@ -1,0 +1,673 @@
+#include "request/session.h"
+
+#include <algorithm>
+#include <span>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/log.h"
+#include "base/thresholds.h"
+#include "commands/core/args.h"
+#include "commands/core/renames.h"
+#include "net/loop_pool.h"
+#include "protocol/reply_writer.h"
+#include "request/admission.h"
+#include "request/blocking.h"
+#include "request/breaker.h"
+#include "request/dispatcher.h"
+#include "request/request_path.h"
+#include "request/stats.h"
+
+namespace kiwi::request {
+
+using commands::Command;
+using commands::CommandTable;
+using runtime::Priority;
+
+namespace {
+
+// While a batch is in flight, the session reads ahead up to this many bytes.
+constexpr size_t kMaxInputAhead = 64 << 10;
+// Replies of at least this many bytes are moved to the connection instead of copied.
+constexpr size_t kLargeReplies = 64 << 10;
+
+// Detects HTTP requests. A web page can make a browser send them to this port, with commands in the
+// body.
+bool IsHttp(std::string_view command) {
+  return commands::EqualsIgnoreCase(command, "post") ||
+         commands::EqualsIgnoreCase(command, "host:");
+}
+
+}  // namespace
+
+Session::Session(const SessionServices* services, net::Connection* connection,
+                 std::shared_ptr<connection::ClientRecord> record)
+    : services_(*services),
+      path_(*services->path),
+      connection_(connection),
+      record_(std::move(record)),
+      home_(&LoopState::Of(connection->loop())),
+      state_(*services, record_, connection->peer_is_loopback() || connection->is_unix(),
+             &connection->loop(), this),
+      batch_(&path_, &state_, this),
+      tracer_(&batch_, services->stages),
+      last_active_ms_(record_->endpoint.created_ms) {
+  connection_->SetHandler(this);
+  home_->Add(this);
+  // A certificate logs in through an empty batch, which waits for current users as AUTH does. No
+  // input is parsed until then, because the parser's limits depend on the login.
+  if (!state_.record->endpoint.certificate_users.empty() && !path_.dispatcher.draining())
+    Submit(SystemClock().MonotonicNs(), /*again=*/false);
+}
+
+Session::~Session() {
+  if (holds_loop_) home_->loop().Release();
+}
+
+void Session::OnInput(net::Connection& connection) {
+  const int64_t now_ns = SystemClock().MonotonicNs();
+  last_active_ms_ = now_ns / 1'000'000;
+  if (in_flight_) {
+    if (connection.input().size() >= kMaxInputAhead) connection.PauseReading();
+    return WatchBlocked();
+  }
+  Pump(now_ns);
+}
+
+void Session::OnDrained(net::Connection&) {
+  over_soft_since_ms_ = 0;
+  if (in_flight_ || moving_) return;
+  Pump(SystemClock().MonotonicNs());
+  home_->loop().Wake();  // This iteration has already drained the channel.
+}
+
+void Session::OnEndOfInput(net::Connection&) {
+  state_.NoteEndOfInput();
+  if (!in_flight_) {
+    Pump(SystemClock().MonotonicNs());
+  } else {
+    WatchBlocked();
+  }
+}
+
+void Session::OnClosed(net::Connection& connection, const Status& reason) {
+  services_.on_closed(state_, reason);
+  if (moving_) {
+    SetHome(connection.loop());
+  } else {
+    home_->Remove(*this);
+  }
+  const int64_t now_ns = SystemClock().MonotonicNs();
+  if (paused_) LeavePause();
+  if (path_.dispatcher.Withdraw(room_ticket_, batch_.priority())) OnWithdrawn(now_ns);
+  EndUnread(now_ns);
+  connection_ = nullptr;
+  state_.NoteClosed();
+  if (in_flight_) path_.blocked.End(id(), WaitEnd::kClosed);
+  if (in_flight_ || batch_.outcome.deferred.pending()) {
+    home_->loop().Hold();
+    holds_loop_ = true;
+  }
+  DeleteIfDone();
+}
+
+// Deletes a closed session once its batch is back. A worker must first drop any deferred replies,
+// because that takes locks.
+void Session::DeleteIfDone() {
+  if (!state_.closed() || in_flight_) return;
+  if (batch_.outcome.deferred.pending() && !path_.dispatcher.draining()) {
+    in_flight_ = true;
+    batch_.submission.timed = false;
+    batch_.submission.since_ns = SystemClock().MonotonicNs();
+    path_.dispatcher.Submit(batch_);
+    return;
+  }
+  if (batch_.outcome.deferred.pending()) path_.dispatcher.OnBatchBack();
+  // Audit a revocation that closed the connection before any request noticed it.
+  if (services_.audit->enabled()) (void)state_.login.Refresh();
+  // If the client had its turn in a blocked queue, pass the turn on.
+  path_.blocked.CommandDone(batch_, BlockedClients::Outcome::kFailed);
+  const std::unique_ptr<Session> owned(this);
+}
+
+// --- the cycle of a batch ---
+
+// Parses the input and submits the next pass, if there is work. Call this only while no batch is in
+// flight.
+void Session::Pump(int64_t now_ns) {
+  if (state_.closed() || connection_ == nullptr || moving_ || connection_->suspended()) return;
+  const bool replies_left = batch_.outcome.deferred.pending();
+  if (!replies_left && (state_.closing() || path_.dispatcher.draining())) return;
+  if (connection_->unsent_bytes() > services_.settings->reply_backlog()) return AwaitReader(now_ns);
+  EndUnread(now_ns);
+  if (batch_.finished() && !replies_left) {
+    batch_.Reset();
+    tracer_.BeforeParsing();
+    if (parse_failed_ || !ParseBatch()) {
+      if (state_.input_ended()) {
+        connection_->CloseAfterFlush();
+      } else if (!parse_failed_) {
+        connection_->ResumeReading();
+      }
+      UpdateRecord();
+      return;
+    }
+    tracer_.AfterParsing();
+    if (batch_.requests.size() == 1) {  // Larger batches prefetch their keys when they run.
+      home_->upcoming_keys().Add(path_.keyspace, state_.db(), batch_.requests[0],
+                                 batch_.ArgsOf(batch_.requests[0]));
+    }
+    services_.stats->Local().Add(RequestsOf(batch_.priority()), batch_.requests.size());
+  }
+  Submit(now_ns, /*again=*/false);
+  if (connection_->input().size() < kMaxInputAhead) connection_->ResumeReading();
+}
+
+// Fills the batch from the input. Returns false if there is no request to run.
+bool Session::ParseBatch() {
+  bool any = ParseInput();
+  while (!any && !parse_failed_ && connection_->input().Pull(parser_.bytes_wanted())) {
+    any = ParseInput();
+  }
+  connection_->SetReadHint(parser_.bytes_wanted());
+  return !OverInputLimit() && any;
+}
+
+bool Session::ParseInput() {
+  const std::string_view input = connection_->input().data();
+  if (input.empty()) return false;
+  const int64_t bulk_max = path_.keyspace.Get(&keyspace::KeyspaceOptions::proto_max_bulk_len);
+  (void)state_.login.Refresh();  // The batch runner refuses a deleted user.
+  const bool authenticated = state_.authenticated();
+  const protocol::ParserLimits limits = {.max_bulk_bytes = static_cast<uint64_t>(bulk_max),
+                                         .authenticated = authenticated};
+  // Before AUTH each request is executed on its own, since it may lift the limits for the next.
+  const size_t max_requests = authenticated ? kMaxBatchRequests : 1;
+  Requests& requests = batch_.requests;
+  std::vector<std::string_view>& parsed = requests.parsed_args();
+  const commands::Renames renames = commands::Renames::Local();
+  size_t used = 0;
+  while (requests.size() < max_requests && used < kMaxBatchBytes) {
+    const size_t first = parsed.size();
+    size_t consumed = 0;
+    const auto status = parser_.Next(input.substr(used), limits, &parsed, &consumed);
+    if (status == protocol::ParseStatus::kNeedMore) {
+      used += consumed;
+      break;
+    }
+    if (status == protocol::ParseStatus::kError) {
+      parse_failed_ = true;
+      break;
+    }
+    used += consumed;
+    if (parsed.size() == first) continue;  // Skip an empty request.
+    const std::span args = std::span(parsed).subspan(first);
+    const Command* command =
+        renames.empty() ? CommandTable::Get().Find(args) : renames.Translate(args);
+    if (command == nullptr && IsHttp(args[0])) {
+      CloseHttpClient();
+      return false;
+    }
+    if (command != nullptr && command->Is(commands::kInternal)) command = nullptr;
+    const Priority priority = state_.PriorityOf(command);
+    // All requests of a batch have the same priority.
+    if (!requests.empty() && priority != requests.priority()) {
+      parsed.resize(first);
+      used -= consumed;
+      break;
+    }
+    requests.Add(command, first, priority);
+    // Such a command may change how the following input is parsed.
+    if (command != nullptr && command->Is(commands::Special::kEndsBatch)) {
+      break;
+    }
+  }
+  connection::ClientRecord::Count(record_->input_bytes, used);
+  if (used > 0 || !requests.empty()) requests.TakeInput(*connection_, used);
+  if (parse_failed_) {
+    protocol_error_ = parser_.error();
+    requests.AddProtocolError(protocol_error_);
+    connection_->PauseReading();
+  }
+  return !requests.empty();
+}
+
+// As in Redis, none of the requests that were read together with the HTTP request is run.
+void Session::CloseHttpClient() {
+  static LogLimiter limiter(60'000);
+  if (limiter.Due()) {
+    KIWI_LOG(kWarn,
+             "possible attack: a client sent an HTTP request (POST or Host:) to the port for Redis "
+             "clients. A web page may be trying to run commands through somebody's browser. The "
+             "connection was closed client={}",
+             record_->endpoint.address);
+  }
+  batch_.Reset();
+  parse_failed_ = true;
+  connection_->Close({StatusCode::kInvalidArgument, "the client speaks HTTP"});
+}
+
+void Session::BeginPass(int64_t now_ns) {
+  batch_.delayed = false;
+  const bool executes =  // A pass with deferred replies only sends them.
+      batch_.requests.on_keyspace() && !batch_.outcome.deferred.pending();
+  batch_.submission = {
+      .since_ns = now_ns,
+      .timed = (batch_.needs_worker() || tracer_.picked()) && !batch_.outcome.deferred.pending(),
+      .judged = executes && !batch_.requests.own_pace() && !batch_.pass.met_handover &&
+                path_.breaker.enabled()};
+  batch_.outcome.end = BatchEnd::kDone;
+  if (!batch_.submission.judged) return;
+  batch_.watched.since_ns = now_ns;
+  batch_.watched.level = batch_.priority();
+  home_->watch().Begin(batch_.watched);
+}
+
+void Session::Submit(int64_t now_ns, bool again) {
+  UpdateRecord();
+  UpdateUnsent();
+  in_flight_ = true;
+  if (batch_.outcome.times.sampled && !again) batch_.outcome.times.submitted = Ticks::Now();
+  BeginPass(now_ns);  // Time spent in CLIENT PAUSE does not count toward the pass.
+  const SubmitResult result = path_.dispatcher.Submit(batch_);
+  room_ticket_ = result.ticket;
+  if (!result.paused) return;
+  paused_ = true;
+  record_->SetFlag(connection::ClientRecord::kBlocked, true);
+  home_->watch().End(batch_.watched, BatchEnd::kProvedNothing, now_ns);
+  pause_ticket_ = home_->Wait(this);
+  WatchBlocked();
+}
+
+void Session::LeavePause() {
+  home_->StopWaiting(pause_ticket_);
+  record_->SetFlag(connection::ClientRecord::kBlocked, false);
+  paused_ = in_flight_ = false;
+}
+
+void Session::Resubmit() {
+  LeavePause();
+  Submit(SystemClock().MonotonicNs(), /*again=*/true);
+}
+
+// Takes the batch back after a pass, sends its replies, and starts the next pass.
+void Session::RunOnLoop() {
+  PassOutcome& outcome = batch_.outcome;
+  const int64_t now_ns = SystemClock().MonotonicNs();
+  if (!outcome.deferred.pending()) path_.dispatcher.OnBatchBack();
+  in_flight_ = false;
+  room_ticket_ = runtime::kDidNotWait;
+  if (batch_.submission.timed && !batch_.submission.refused)
+    home_->CountResponse(Ticks::ToNs(outcome.times.dequeued, Ticks::Now()));
+  if (!batch_.requests.own_pace())
+    home_->CountLatency(now_ns - batch_.submission.since_ns, batch_.delayed);
+  home_->watch().End(batch_.watched,
+                     batch_.submission.refused ? BatchEnd::kProvedNothing : outcome.end, now_ns);
+  if (state_.closed() || connection_ == nullptr) {
+    DeleteIfDone();
+    return;
+  }
+  if (state_.exceeded_limit() != ClientLimit::kNone) return CloseOver(state_.exceeded_limit());
+  if (state_.login.delayed()) [[unlikely]]
+    connection_->Suspend(state_.login.TakeDelayMs());
+  if (batch_.trace_id != nullptr) [[unlikely]]
+    KIWI_TRACE(*batch_.trace_id, "replying bytes={}", outcome.replies.size());
+  if (!outcome.replies.empty()) {
+    reply_peak_ = std::max(reply_peak_, outcome.replies.size());
+    CountOutput(outcome.replies.size());
+    if (outcome.replies.size() >= kLargeReplies) {
+      connection_->Write(std::move(outcome.replies));
+    } else {
+      connection_->Write(std::string_view(outcome.replies));
+    }
+    outcome.replies.clear();
+    if (OverOutputLimit(now_ns / 1'000'000)) return;
+  }
+  // Push messages wait for the end of the batch. A pass may only have prepared the next request,
+  // whose reply must precede the messages that the preparation caused.
+  const bool answered = !outcome.deferred.pending() && batch_.finished();
+  if (answered) SendPushes(now_ns / 1'000'000);
+  tracer_.AfterPass(answered);
+  if (state_.closing() && !outcome.deferred.pending()) {
+    connection_->CloseAfterFlush();
+    return;
+  }
+  if (move_wanted_) {
+    move_wanted_ = false;
+    if (services_.loops->MoveAway(*connection_, [this](net::Connection&) { Arrive(); })) {
+      LeaveHome();
+      return;
+    }
+  }
+  Pump(now_ns);
+}
+
+void Session::CountOutput(size_t bytes) {
+  services_.stats->Local().Add(Counter::kOutputBytes, bytes);
+  connection::ClientRecord::Count(record_->output_bytes, bytes);
+}
+
+void Session::CloseSoon(std::string_view reason) {
+  if (connection_ != nullptr) connection_->Close({StatusCode::kAborted, std::string(reason)});
+}
+
+// --- moving between loops ---
+
+void Session::OnMoveWanted(net::Connection& connection, net::Loop& target) {
+  if (in_flight_ && !paused_ && !StopBlocking()) {
+    move_wanted_ = true;
+    return;
+  }
+  LeaveHome();
+  connection.MoveTo(target, [this](net::Connection&) { Arrive(); });
+}
+
+// Withdraws a blocked client so that it can move. Its command runs again on the new loop and keeps
+// its position in the queue. Returns false if the client is not blocked on a key.
+bool Session::StopBlocking() {
+  if (!path_.blocked.Withdraw(id())) return false;
+  path_.dispatcher.OnBatchBack();
+  OnWithdrawn(SystemClock().MonotonicNs());
+  return true;
+}
+
+void Session::OnWithdrawn(int64_t now_ns) {
+  in_flight_ = false;
+  home_->watch().End(batch_.watched, BatchEnd::kProvedNothing, now_ns);
+}
+
+// No batch is in flight, so no other thread will look for the session on this loop. CLIENT KILL
+// flags the record before it asks the loops, and Arrive checks that flag.
+void Session::LeaveHome() {
+  if (paused_) LeavePause();
+  home_->Remove(*this);
+  move_wanted_ = false;
+  moving_ = true;
+  if (connection::PushQueue* const queue = state_.pushes.get(); queue != nullptr)
+    queue->SetLoop(nullptr);
+}
+
+void Session::SetHome(net::Loop& loop) {
+  home_ = &LoopState::Of(loop);
+  state_.SetLoop(&loop);
+}
+
+void Session::Arrive() {
+  moving_ = false;
+  SetHome(connection_->loop());
+  home_->Add(this);
+  if (connection::PushQueue* const queue = state_.pushes.get(); queue != nullptr)
+    queue->SetLoop(&loop());
+  if (record_->Has(connection::ClientRecord::kCloseSoon)) {
+    CloseSoon(kKilled);
+    return;
+  }
+  Pump(SystemClock().MonotonicNs());
+}
+
+// --- push messages ---
+
+namespace {
+
+// Larger push messages are not copied. All receivers share one buffer.
+constexpr size_t kCopiedMax = 16 << 10;
+
+}  // namespace
+
+// Push messages follow the replies of the batch in flight, unless that batch is waiting.
+void Session::OnPushes() {
+  if (connection_ == nullptr || moving_) return;
+  const bool executes = in_flight_ && !paused_ && !record_->Has(connection::ClientRecord::kBlocked);
+  if (executes || (!in_flight_ && batch_.outcome.deferred.pending())) return;
+  SendPushes(home_->loop().woke_ns() / 1'000'000);
+}
+
+void Session::SendPushes(int64_t now_ms) {
+  connection::PushQueue* const queue = state_.pushes.get();
+  if (queue == nullptr) [[likely]]
+    return;
+  const bool resp3 = record_->resp_version.load(std::memory_order_relaxed) == 3;
+  // A waiting batch owns the subscriptions, so the alert stays set until that batch ends.
+  if (!in_flight_ && !record_->Has(connection::ClientRecord::kCloseSoon) && queue->TakeAlert()) {
+    std::string notices;
+    protocol::ReplyWriter writer(&notices, resp3 ? 3 : 2);
+    state_.subscriptions().EndRevoked(writer);
+    CountOutput(notices.size());
+    if (!notices.empty()) connection_->Write(std::string_view(notices));
+  }
+  std::vector<connection::PushMessage> messages;
+  if (!queue->Take(&messages)) return CloseOver(ClientLimit::kOutputBuffer);
+  // A transaction that ended all subscriptions may leave messages behind. A RESP2 client would
+  // mistake them for replies.
+  const bool unexpected = !resp3 && !record_->subscribed() &&
+                          !record_->Has(connection::ClientRecord::kMonitor) &&
+                          !record_->Has(connection::ClientRecord::kReplica);
+  if (messages.empty() || unexpected) return;
+  // A client that is being closed may have lost the right to these messages.
+  if (record_->Has(connection::ClientRecord::kCloseSoon)) return;
+  size_t sent = 0;
+  for (const connection::PushMessage& message : messages) {
+    std::string_view bytes = *message;
+    sent += bytes.size();
+    if (resp3 && bytes.front() == '*') {
+      connection_->Write(">");
+      bytes.remove_prefix(1);
+    }
+    if (bytes.size() <= kCopiedMax) {
+      connection_->Write(bytes);
+    } else {
+      connection_->WriteShared(message, bytes);
+    }
+  }
+  CountOutput(sent);
+  (void)OverOutputLimit(now_ms);
+}
+
+// --- buffer limits ---
+
+namespace {
+
+constexpr size_t kMaxInputOfStrangers = size_t{1} << 20;
+constexpr size_t kMaxOutputOfStrangers = 64 << 10;
+// Read-ahead for a client stops while all other clients together hold more bytes than this.
+constexpr int64_t kReadAheadOfOthers = 32 << 20;
+// A client is closed after this time if it reads no replies while its requests fill the input
+// buffer.
+constexpr int64_t kStuckMs = 10'000;
+// CLIENT LIST shows the peak reply size over this period, as Redis does.
+constexpr int64_t kReplyPeakMs = 5'000;
+
+std::pair<std::string_view, Counter> OptionAndCounterOf(ClientLimit limit) {
+  switch (limit) {
+    case ClientLimit::kQueryBuffer:
+      return {"client-query-buffer-limit", Counter::kInputLimitCloses};
+    case ClientLimit::kClientsMemory:
+      return {"maxmemory-clients", Counter::kEvictedClients};
+    default:
+      return {"client-output-buffer-limit", Counter::kOutputLimitCloses};
+  }
+}
+
+void UpdateInputSizes(const net::InputBuffer& input, connection::ClientRecord& record) {
+  record.query_bytes.store(input.size(), std::memory_order_relaxed);
+  record.query_free_bytes.store(input.capacity() - input.size(), std::memory_order_relaxed);
+}
+
+}  // namespace
+
+// Unauthenticated clients have a low limit, as in Redis. Call this only while no batch is in
+// flight, or while the batch waits to be submitted.
+size_t Session::InputLimit() const {
+  const size_t limit = services_.settings->query_buffer_limit();
+  return state_.authenticated() ? limit : std::min(limit, kMaxInputOfStrangers);
+}
+
+// The limit covers an incomplete request, the open transaction and the names of subscriptions
+// together.
+bool Session::OverInputLimit() {
+  const size_t unfinished = batch_.requests.empty() ? connection_->input().size() : 0;
+  if (state_.multi.bytes() + state_.subscriptions().bytes() + unfinished <= InputLimit())
+    return false;
+  CloseOver(ClientLimit::kQueryBuffer);
+  return true;
+}
+
+// Suspends execution while too many replies are unread. Some clients write all their requests
+// before they read the first reply, so the session keeps buffering input and executes it once they
+// read. A single such client may buffer up to its input limit, but many of them share a smaller
+// budget.
+void Session::AwaitReader(int64_t now_ns) {
+  if (unread_since_ns_ == 0) path_.backpressure.unread.Begin(unread_since_ns_ = now_ns);
+  NoteReadAhead(connection_->input().size());
+  const bool wanted = !parse_failed_ && !state_.closing() && read_ahead_ < InputLimit();
+  const int64_t others = path_.backpressure.read_ahead.load(std::memory_order_relaxed) -
+                         static_cast<int64_t>(read_ahead_);
+  if (wanted && others <= kReadAheadOfOthers) {
+    connection_->SetReadHint(net::Connection::kReadAhead);
+    connection_->ResumeReading();
+  } else {
+    connection_->PauseReading();
+  }
+  UpdateRecord();
+  UpdateUnsent();
+}
+
+void Session::NoteReadAhead(size_t bytes) {
+  path_.backpressure.read_ahead.fetch_add(
+      static_cast<int64_t>(bytes) - static_cast<int64_t>(read_ahead_), std::memory_order_relaxed);
+  read_ahead_ = bytes;
+}
+
+// Keeps reading from a blocked or paused client, as Redis does. Otherwise its disconnect would go
+// unnoticed.
+void Session::WatchBlocked() {
+  if (!in_flight_ || !record_->Has(connection::ClientRecord::kBlocked)) return;
+  if (state_.input_ended()) return CloseSoon("it left while it waited");
+  if (connection_->input().size() >
+      (paused_ ? InputLimit() : services_.settings->query_buffer_limit())) {
+    return CloseOver(ClientLimit::kQueryBuffer);
+  }
+  UpdateInputSizes(connection_->input(), *record_);  // maxmemory-clients must see it grow.
+  // Most clients send nothing while they wait, and need no buffer.
+  if (connection_->input().size() > 0) connection_->SetReadHint(net::Connection::kReadAhead);
+  connection_->ResumeReading();
+}
+
+void Session::EndUnread(int64_t now_ns) {
+  if (unread_since_ns_ == 0) [[likely]]
+    return;
+  path_.backpressure.unread.End(std::exchange(unread_since_ns_, 0), now_ns);
+  NoteReadAhead(0);
+  if (connection_ != nullptr) connection_->SetReadHint(0);
+}
+
+// Returns true if the client has filled its input buffer and has read nothing for kStuckMs. It and
+// the server would wait for each other forever, or other clients would wait for its memory. A
+// client that has sent all its requests may read as slowly as it likes.
+bool Session::IsStuck(int64_t now_ms) {
+  const size_t unsent = connection_->unsent_bytes();
+  const bool fills_memory =
+      read_ahead_ >= InputLimit() ||
+      (read_ahead_ > 0 &&
+       path_.backpressure.read_ahead.load(std::memory_order_relaxed) > kReadAheadOfOthers);
+  if (!fills_memory || state_.input_ended() || state_.closing() || unsent != stuck_unsent_) {
+    stuck_unsent_ = unsent;
+    stuck_since_ms_ = now_ms;
+    return false;
+  }
+  return now_ms - stuck_since_ms_ > kStuckMs;
+}
+
+// Deferred replies count as if they were already in the output buffer.
+size_t Session::UnsentBytes() const {
+  return connection_->unsent_bytes() + (in_flight_ ? 0 : batch_.outcome.deferred.bytes());
+}
+
+// Monitors are normal clients, as in Redis. But they receive output without asking for it, so they
+// get the pubsub limit if normal clients have none.
+connection::OutputLimit Session::OutputLimitOfClass() const {
+  // Unauthenticated clients have a low limit, as in Redis.
+  if (!in_flight_ && !state_.authenticated()) return {.hard_bytes = kMaxOutputOfStrangers};
+  if (record_->Has(connection::ClientRecord::kReplica))
+    return services_.settings->replica_output_limit();
+  const connection::OutputLimit normal = services_.settings->output_limit();
+  const bool unlimited_monitor =
+      record_->Has(connection::ClientRecord::kMonitor) && normal.hard_bytes == 0;
+  const bool is_pubsub = record_->subscribed() || unlimited_monitor;
+  return is_pubsub ? services_.settings->pubsub_output_limit() : normal;
+}
+
+bool Session::OverOutputLimit(int64_t now_ms) {
+  const connection::OutputLimit limit = OutputLimitOfClass();
+  const size_t unsent = UnsentBytes();
+  bool over = limit.hard_bytes != 0 && unsent > limit.hard_bytes;
+  if (limit.soft_bytes == 0 || unsent <= limit.soft_bytes) {
+    over_soft_since_ms_ = 0;
+  } else if (over_soft_since_ms_ == 0) {
+    over_soft_since_ms_ = now_ms;
+  } else {
+    over = over || now_ms - over_soft_since_ms_ > limit.soft_seconds * 1000;
+  }
+  if (over) CloseOver(ClientLimit::kOutputBuffer);
+  return over;
+}
+
+void Session::CloseOver(ClientLimit exceeded) {
+  const auto [limit, counter] = OptionAndCounterOf(exceeded);
+  services_.stats->Local().Add(counter);
+  KIWI_LOG(kWarn, "client closed: it exceeds {} id={} address={} input={} queued={} unsent={}",
+           limit, id(), record_->endpoint.address, connection_->input().size(),
+           record_->queued_bytes.load(std::memory_order_relaxed), UnsentBytes());
+  connection_->Close({StatusCode::kBusy, std::string(limit) + " exceeded"});
+}
+
+void Session::Tick(int64_t now_ms) {
+  if (connection_ == nullptr || OverOutputLimit(now_ms)) return;
+  if (now_ms - reply_peak_since_ms_ >= kReplyPeakMs) {
+    reply_peak_ = 0;
+    reply_peak_since_ms_ = now_ms;
+  }
+  if (!in_flight_) UpdateRecord();
+  UpdateUnsent();
+  WatchBlocked();
+  if (unread_since_ns_ != 0 && !connection_->reading()) AwaitReader(now_ms * 1'000'000);
+  if (IsStuck(now_ms)) return CloseOver(ClientLimit::kQueryBuffer);
+  const bool idle = !in_flight_ || record_->Has(connection::ClientRecord::kBlocked);
+  if (idle && path_.gate.EndsConnection(record_->endpoint.created_ms, now_ms)) {
+    connection_->Close({StatusCode::kAborted, "this node was removed from its cluster"});
+    return;
+  }
+  const int64_t timeout_ms = services_.settings->timeout_ms();
+  if (timeout_ms > 0 && !in_flight_ && !state_.listens() && now_ms - last_active_ms_ > timeout_ms) {
+    connection_->Close({StatusCode::kAborted, "idle for longer than timeout"});
+  }
+}
+
+// --- CLIENT LIST ---
+
+// Updates the values that CLIENT LIST shows. Call this on the loop, while no batch is in flight.
+void Session::UpdateRecord() {
+  record_->active_ms.store(last_active_ms_, std::memory_order_relaxed);
+  record_->db.store(state_.db(), std::memory_order_relaxed);
+  record_->resp_version.store(state_.resp_version(), std::memory_order_relaxed);
+  record_->priority.store(static_cast<int>(state_.priority()), std::memory_order_relaxed);
+  record_->queued_commands.store(
+      state_.in_transaction() ? static_cast<int>(state_.multi.queue.size()) : -1,
+      std::memory_order_relaxed);
+  record_->queued_bytes.store(state_.multi.bytes(), std::memory_order_relaxed);
+  record_->watched_keys.store(state_.multi.watches.size(), std::memory_order_relaxed);
+  UpdateInputSizes(connection_->input(), *record_);
+  record_->argument_bytes.store(batch_.requests.bytes_held(), std::memory_order_relaxed);
+  record_->reply_buffer_bytes.store(batch_.outcome.replies.capacity(), std::memory_order_relaxed);
+  record_->reply_buffer_peak.store(reply_peak_, std::memory_order_relaxed);
+}
+
+// Do not call this right after Write(). The loop has not flushed yet, so the value would be too
+// high.
+void Session::UpdateUnsent() {
+  record_->unsent_bytes.store(UnsentBytes(), std::memory_order_relaxed);
+}
+
+}  // namespace kiwi::request

@@ -1,0 +1,135 @@
+// A session serves one client connection. It parses the input into a batch, submits the batch to
+// the dispatcher, and sends the replies when the batch returns.
+//
+// The cycle is OnInput, Pump, Submit, and then RunOnLoop, which sends the replies and pumps again.
+// While the batch is in flight, the session only buffers input, and SessionState belongs to the
+// batch's owner (batch.h). So a close or a move to another loop must wait until the batch is back.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+
+#include "connection/client_registry.h"
+#include "connection/client_settings.h"
+#include "connection/push_queue.h"
+#include "net/connection.h"
+#include "protocol/request_parser.h"
+#include "request/batch.h"
+#include "request/batch_runner.h"
+#include "request/dispatcher.h"
+#include "request/session_state.h"
+#include "request/tracing.h"
+
+namespace kiwi::request {
+
+// CLIENT KILL closes connections with this reason.
+inline constexpr std::string_view kKilled = "killed by CLIENT KILL";
+
+// Only the thread of the connection's loop may use a session.
+class Session final : public net::Connection::Handler,
+                      public LoopState::Member,
+                      private connection::PushQueue::Receiver,
+                      private net::LoopTask {
+ public:
+  // Call this on the connection's loop, which then owns the session. A session deletes itself after
+  // OnClosed, once no batch is in flight.
+  Session(const SessionServices* services, net::Connection* connection,
+          std::shared_ptr<connection::ClientRecord> record);
+  ~Session() override;
+
+  // --- net::Connection::Handler ---
+  void OnInput(net::Connection& connection) override;
+  void OnDrained(net::Connection& connection) override;
+  // Requests that arrived before the end of input are still answered, unless they block. As in
+  // Redis, this makes `printf … | nc` work.
+  void OnEndOfInput(net::Connection& connection) override;
+  void OnClosed(net::Connection& connection, const Status& reason) override;
+  // Moves the session at once if no batch is running, or else after the current pass.
+  void OnMoveWanted(net::Connection& connection, net::Loop& target) override;
+
+  // --- LoopState::Member ---
+  uint64_t id() const override { return state_.id(); }
+  void Resubmit() override;
+  // Enforces the idle timeout and the buffer limits.
+  void Tick(int64_t now_ms) override;
+  void CloseSoon(std::string_view reason) override;
+
+ private:
+  // --- the cycle of a batch ---
+  void Pump(int64_t now_ns);
+  bool ParseBatch();
+  bool ParseInput();
+  void CloseHttpClient();
+  void Submit(int64_t now_ns, bool again);
+  void BeginPass(int64_t now_ns);
+  void RunOnLoop() override;
+  void LeavePause();
+  void OnWithdrawn(int64_t now_ns);
+  void DeleteIfDone();
+
+  // --- moving between loops ---
+  bool StopBlocking();
+  void LeaveHome();
+  void Arrive();
+  void SetHome(net::Loop& loop);
+
+  // --- connection::PushQueue::Receiver ---
+  net::Loop& loop() override { return state_.loop(); }
+  bool uses_tls() const override { return state_.uses_tls(); }
+  void OnPushes() override;
+  void SendPushes(int64_t now_ms);
+
+  // --- limits ---
+  size_t InputLimit() const;
+  bool OverInputLimit();
+  void AwaitReader(int64_t now_ns);
+  void NoteReadAhead(size_t bytes);
+  void EndUnread(int64_t now_ns);
+  void WatchBlocked();
+  bool IsStuck(int64_t now_ms);
+  size_t UnsentBytes() const;
+  connection::OutputLimit OutputLimitOfClass() const;
+  bool OverOutputLimit(int64_t now_ms);
+  void CloseOver(ClientLimit exceeded);
+
+  // --- CLIENT LIST and INFO ---
+  void CountOutput(size_t bytes);
+  void UpdateRecord();
+  void UpdateUnsent();
+
+  const SessionServices& services_;
+  RequestPath& path_;
+  net::Connection* connection_;  // Null after OnClosed.
+  const std::shared_ptr<connection::ClientRecord> record_;
+  // The state of the connection's loop. Invalid while the connection moves. After a close it stays
+  // valid until the batch has returned.
+  LoopState* home_;
+
+  // While a batch is in flight, these two fields belong to its owner (see batch.h).
+  SessionState state_;
+  ClientBatch batch_;
+
+  BatchTracer tracer_;
+  protocol::RequestParser parser_;
+  std::string protocol_error_;
+  bool parse_failed_ = false;
+  bool in_flight_ = false;  // The batch is queued or executing.
+  bool paused_ = false;     // CLIENT PAUSE holds the batch back.
+  LoopState::WaitTicket pause_ticket_;
+  runtime::WaitTicket room_ticket_ = runtime::kDidNotWait;  // The current pass's wait for room.
+  bool move_wanted_ = false;  // The session moves to another loop after the pass.
+  bool moving_ = false;       // The session is between two loops, and registered with neither.
+  bool holds_loop_ = false;   // The closed session keeps its loop alive until the batch returns.
+  int64_t last_active_ms_ = 0;
+  int64_t over_soft_since_ms_ = 0;
+  int64_t unread_since_ns_ = 0;  // The start of the wait for the client to read, or 0.
+  size_t read_ahead_ = 0;        // The session's share of Backpressure::read_ahead.
+  int64_t stuck_since_ms_ = 0;   // When IsStuck last saw progress.
+  size_t stuck_unsent_ = 0;
+  size_t reply_peak_ = 0;  // The most reply bytes of one pass in the last few seconds.
+  int64_t reply_peak_since_ms_ = 0;
+};
+
+}  // namespace kiwi::request

@@ -1,0 +1,263 @@
+// The state that a connection's commands read and change. It belongs to the thread that runs the
+// connection's batch, or to the connection's loop while no batch is in flight.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "acl/audit_log.h"
+#include "acl/users.h"
+#include "base/status.h"
+#include "base/strangers.h"
+#include "base/trace.h"
+#include "commands/views/session_view.h"
+#include "connection/client_registry.h"
+#include "connection/client_settings.h"
+#include "connection/push_queue.h"
+#include "net/loop.h"
+#include "pubsub/channels.h"
+#include "pubsub/monitors.h"
+#include "pubsub/tracking.h"
+#include "replication/feed.h"
+#include "request/transaction.h"
+#include "runtime/priority.h"
+
+namespace kiwi::net {
+class LoopPool;
+}
+namespace kiwi::pubsub {
+class Pubsub;
+}
+
+namespace kiwi::request {
+
+class SessionState;
+class StageStats;
+class Stats;
+struct RequestPath;
+
+// The services that all sessions of a server share. They must outlive the sessions.
+struct SessionServices {
+  RequestPath* path = nullptr;
+  const connection::ClientSettings* settings = nullptr;
+  const acl::AclUsers* users = nullptr;
+  acl::AuditLog* audit = nullptr;
+  LoginThrottle* logins = nullptr;
+  std::function<bool()> users_are_current;  // Authorizer::UsersAreCurrent
+  pubsub::Pubsub* pubsub = nullptr;
+  pubsub::Monitors* monitors = nullptr;
+  pubsub::Tracking* tracking = nullptr;
+  replication::ReplicationFeed* feed = nullptr;
+  net::LoopPool* loops = nullptr;
+  Stats* stats = nullptr;
+  StageStats* stages = nullptr;
+  // Called on a session's loop when its connection has closed.
+  std::function<void(const SessionState&, const Status& reason)> on_closed;
+};
+
+// The ACL user of a connection, and how it has logged in. admission.h explains provisional logins.
+class Login {
+ public:
+  // Starts as the default user. The arguments must outlive this object.
+  Login(const SessionServices* services, connection::ClientRecord* record);
+
+  const acl::AclUser& user() const { return *user_; }
+  bool authenticated() const { return authenticated_ || user_->open(); }
+  // Returns true if the user has all permissions and no user has changed since that was checked.
+  // The caller can then skip all other ACL checks.
+  bool unrestricted() const { return unrestricted_as_of_ == services_.users->version(); }
+  // Returns true if no user has changed since Refresh.
+  bool is_current() const { return user_as_of_ == services_.users->version(); }
+  // Returns true while the login rests on users that may be stale.
+  bool provisional() const { return provisional_; }
+  // Returns the user's table for ClientSettings::DefaultPriority.
+  size_t priority_table() const { return priority_table_; }
+  // Returns who is responsible for the current command. The views last until the user changes.
+  acl::AuditClient Audited() const;
+
+  // Looks the user up again if users have changed. Returns false if the user was deleted, or no
+  // longer accepts a provisional login.
+  bool Refresh();
+  // Call this when the user is known to be at least as new as the login.
+  void Confirm();
+
+  // `user` has accepted the password. After an AUTH inside EXEC, Audited names the previous user
+  // until EndExec.
+  void ByPassword(acl::AclUserRef user, std::string_view password, bool in_exec);
+  void EndExec() { exec_user_.reset(); }
+  // `user` is enabled, and the client's certificate names it.
+  void ByCertificate(acl::AclUserRef user);
+  void Reset();  // Returns to the default user.
+
+  // Counts a right or wrong password (LoginThrottle). Returns false if the login must fail.
+  bool Throttle(bool right);
+  // Returns true if the pass must end, because the reply to a login has to wait.
+  bool delayed() const { return delay_ms_ != 0; }
+  int64_t TakeDelayMs() { return std::exchange(delay_ms_, 0); }
+
+ private:
+  bool IsAcceptedBy(const acl::AclUser& current) const;
+  void SetUser(acl::AclUserRef user, uint64_t as_of);
+
+  const SessionServices& services_;
+  connection::ClientRecord& record_;
+  acl::AclUserRef user_;
+  acl::AclUserRef
+      exec_user_;            // The user who sent the running EXEC, if an AUTH in it has succeeded.
+  uint64_t user_as_of_ = 0;  // AclUsers::version() when user_ was looked up.
+  uint64_t unrestricted_as_of_ = 0;  // Equals user_as_of_, or 0 if the user is restricted.
+  size_t priority_table_ = 0;
+  bool authenticated_ = false;
+  bool provisional_ = true;
+  bool revocation_audited_ = false;
+  acl::LoginMethod method_ = acl::LoginMethod::kNone;
+  std::string password_hash_;  // Empty unless a provisional login has given a password.
+  int64_t delay_ms_ = 0;
+};
+
+// The limits for which the server closes a client.
+enum class ClientLimit : uint8_t { kNone, kQueryBuffer, kOutputBuffer, kClientsMemory };
+
+class SessionState final : public commands::SessionView {
+ public:
+  // `services`, `loop` and `receiver` must outlive this object. `is_local` is true for a Unix
+  // socket or the loopback interface. `receiver` is notified of messages for the client.
+  SessionState(const SessionServices& services, std::shared_ptr<connection::ClientRecord> client,
+               bool is_local, net::Loop* loop, connection::PushQueue::Receiver* receiver);
+
+  const std::shared_ptr<connection::ClientRecord> record;  // Any thread may use the record.
+  Login login;
+  MultiState multi;
+  connection::LazyPushQueue pushes;
+
+  // --- connection state, which the session writes on its loop and the batch's owner reads ---
+  net::Loop& loop() const { return *loop_; }  // A batch in flight returns to this loop.
+  void SetLoop(net::Loop* loop) { loop_ = loop; }
+  void NoteClosed() { closed_ = true; }
+  bool closed() const { return closed_.load(std::memory_order_relaxed); }
+  bool closing() const { return close_after_reply_ || closed(); }
+  // Records that the client has disconnected or shut down its sending side.
+  void NoteEndOfInput() { input_ended_ = true; }
+  bool input_ended() const { return input_ended_.load(); }
+
+  // --- replies ---
+  // Returns true if CLIENT REPLY suppresses the reply to the current request. Call this once per
+  // request, because it counts the requests that SKIP suppresses.
+  bool DropsReply();
+  bool reports_unknown() const { return services_.settings->reports_unknown(); }
+  // Checks the size of replies that cannot wait for the client to read: those of one EXEC or one
+  // commit. Returns false if they exceed a limit. The session then closes without answering.
+  bool CheckReplyBytes(size_t bytes);
+  ClientLimit exceeded_limit() const { return exceeded_limit_; }
+
+  // --- requests ---
+  // Returns the priority of a request. `command` is null for an unknown command.
+  runtime::Priority PriorityOf(const commands::Command* command) const {
+    return priority_chosen_ || command == nullptr
+               ? ChosenPriority()
+               : services_.settings->DefaultPriority(*command, login.priority_table());
+  }
+  bool MayUseProtected() const { return services_.settings->DebugAllowed(is_local_); }
+  const TraceId& trace_id() const { return trace_; }  // Returns null if tracing is off.
+  void NoteWrite(uint64_t log_index) { last_write_ = log_index; }
+  // Returns false if CLIENT NO-TOUCH keeps the command from updating the access times of keys.
+  bool Touches(const commands::Command& command) const {
+    return !record->Has(connection::ClientRecord::kNoTouch) || command.Is(commands::kWrite) ||
+           command.Is(commands::Special::kTouch);
+  }
+  // Returns true if the client is a subscriber, a monitor or a replica.
+  bool listens() const { return subscriptions_.any() || replica_.follows(); }
+  // Returns true if the client receives the stream of MONITOR or SYNC.
+  bool follows() const { return subscriptions_.monitors() || replica_.follows(); }
+  // Forgets the elided WATCH, which must exist, and the MULTI after it. Returns its request.
+  size_t TakeBackElidedWatch();
+  // Marks the client as blocked while one of its commands waits.
+  void SetBlocked(bool on);
+
+  // --- commands::SessionView ---
+  uint64_t id() const override { return record->id; }
+  commands::ClientInfo Describe() const override;
+  bool uses_tls() const override { return record->endpoint.tls; }
+  int db() const override { return db_; }
+  void SetDb(int index) override { db_ = index; }
+  std::string_view name() const override { return name_; }
+  void SetName(std::string_view name) override;
+  void SetLibraryName(std::string_view name) override { record->SetLibraryName(name); }
+  void SetLibraryVersion(std::string_view version) override { record->SetLibraryVersion(version); }
+  int resp_version() const override { return resp_version_; }
+  void SetRespVersion(int version) override {
+    resp_version_ = version;
+    record->resp_version.store(version, std::memory_order_relaxed);
+    // Other clients may redirect their invalidation messages to a RESP3 client.
+    if (version == 3) pushes.Open();
+  }
+  bool authenticated() const override { return login.authenticated(); }
+  const acl::AclUser& user() const override { return login.user(); }
+  bool ThrottleLogin(bool right) override { return login.Throttle(right); }
+  void LogIn(acl::AclUserRef user, std::string_view password) override {
+    login.ByPassword(std::move(user), password, multi.executing);
+  }
+  void SetReplyMode(commands::ReplyMode mode) override;
+  commands::ClientPriority priority() const override { return priority_; }
+  void SetPriority(commands::ClientPriority priority) override {
+    priority_ = priority;
+    priority_chosen_ = true;
+  }
+  void SetNoEvict(bool on) override { record->SetFlag(connection::ClientRecord::kNoEvict, on); }
+  void SetNoTouch(bool on) override { record->SetFlag(connection::ClientRecord::kNoTouch, on); }
+  void NoteFollowsRedirects() override {
+    record->SetFlag(connection::ClientRecord::kFollowsRedirects, true);
+  }
+  void SetReadOnly(bool on) override { record->SetFlag(connection::ClientRecord::kReadOnly, on); }
+  commands::ReadConsistency consistency() const override;
+  void SetConsistency(commands::ReadConsistency consistency) override {
+    consistency_ = consistency;
+  }
+  uint64_t last_write() const override { return last_write_; }
+  std::string_view trace() const override {
+    return trace_ == nullptr ? std::string_view() : std::string_view(*trace_);
+  }
+  void SetTrace(std::string_view id) override {
+    trace_ = id.empty() ? nullptr : std::make_shared<const std::string>(id);
+  }
+  void CloseAfterReply() override { close_after_reply_ = true; }
+  void Reset() override;
+  bool in_transaction() const override { return multi.open || multi.executing; }
+  pubsub::Subscriptions& subscriptions() override { return subscriptions_; }
+  commands::ReplicaView& replica() override { return replica_; }
+  pubsub::ClientTracking& tracking() override { return tracking_; }
+
+ private:
+  runtime::Priority ChosenPriority() const;
+
+  const SessionServices& services_;
+  const bool is_local_;
+  net::Loop* loop_;
+  std::atomic<bool> closed_{false};
+  std::atomic<bool> input_ended_{false};
+
+  int db_ = 0;
+  int resp_version_ = 2;
+  bool reply_off_ = false;
+  uint8_t skip_replies_ = 0;  // Replies still to be dropped, including the current one.
+  bool close_after_reply_ = false;
+  ClientLimit exceeded_limit_ = ClientLimit::kNone;
+  std::optional<commands::ReadConsistency> consistency_;  // Set by CLIENT CONSISTENCY.
+  uint64_t last_write_ = 0;  // The log index of the client's last write.
+  TraceId trace_;            // Set by CLIENT TRACE.
+  commands::ClientPriority priority_ = commands::ClientPriority::kNormal;
+  bool priority_chosen_ = false;  // CLIENT PRIORITY has overridden the commands' defaults.
+  std::string name_;
+  pubsub::Subscriptions subscriptions_;
+  pubsub::ClientTracking tracking_;
+  replication::ReplicaClient replica_;
+};
+
+}  // namespace kiwi::request

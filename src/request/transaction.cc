@@ -1,0 +1,159 @@
+#include "request/transaction.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/hash.h"
+#include "base/numbers.h"
+#include "base/random.h"
+#include "base/thresholds.h"
+#include "keyspace/slot_states.h"
+#include "request/command_kind.h"
+
+namespace kiwi::request {
+
+using commands::Args;
+using commands::Command;
+using commands::CommandTable;
+
+std::optional<int> QueuedCommands::Queued::Selects(int databases) const {
+  int64_t index = 0;
+  const bool selects = command->Is(commands::Special::kSelect) && args.size() == 2 &&
+                       refusal.empty() && ParseInt64(args[1], &index) && index >= 0 &&
+                       index < databases;
+  return selects ? std::optional(static_cast<int>(index)) : std::nullopt;
+}
+
+size_t QueuedCommands::BytesOf(Args args) {
+  size_t bytes = 0;
+  for (const std::string_view arg : args) bytes += arg.size() + sizeof(std::string);
+  return bytes;
+}
+
+void QueuedCommands::Add(const Command* command, Args args, std::string_view refusal,
+                         std::vector<std::string> settings_write) {
+  Queued queued{.command = command,
+                .args = {args.begin(), args.end()},
+                .refusal = std::string(refusal),
+                .settings_write = std::move(settings_write)};
+  bytes_ += BytesOf(args);
+  arguments_ += args.size();
+  Count(queued);
+  if (const std::optional<int> db = queued.Selects(INT32_MAX)) selected_ = db;
+  slow_ = slow_ || !IsFast(*command, args) || command->Is(commands::kScript) ||
+          arguments_ > kFastQueueArguments || bytes_ > kFastBytes;
+  commands_.push_back(std::move(queued));
+}
+
+void QueuedCommands::ResolveDatabases(int db, int databases) {
+  for (Queued& queued : commands_) {
+    queued.db = db;
+    db = queued.Selects(databases).value_or(db);
+  }
+}
+
+void QueuedCommands::Clear() { *this = {}; }
+
+void QueuedCommands::Count(const Queued& queued) {
+  if (!queued.refusal.empty()) return;
+  has_write_ = has_write_ || queued.is_write();
+  has_data_write_ = has_data_write_ || IsDataWrite(*queued.command);
+  has_deny_oom_ = has_deny_oom_ || queued.command->Is(commands::kDenyOom);
+}
+
+void QueuedCommands::Refuse(size_t index, std::string error) {
+  commands_[index].refusal = std::move(error);
+  has_write_ = has_data_write_ = has_deny_oom_ = false;
+  for (const Queued& queued : commands_) Count(queued);
+}
+
+keyspace::StripeSet QueuedCommands::Stripes() const {
+  keyspace::StripeSet stripes;
+  for (const Queued& queued : commands_) {
+    if (!queued.refusal.empty()) continue;
+    const auto args = queued.Args();
+    stripes.Merge(CommandTable::Stripes(*queued.command, args));
+    // Server commands may look at the whole keyspace (INFO, DEBUG DIGEST …).
+    if (!queued.command->Is(commands::kWrite | commands::kReadOnly | commands::kFast)) {
+      stripes.AddAll();
+    }
+  }
+  return stripes;
+}
+
+void Transaction::AddWatch(Watch watch) {
+  const size_t bytes = sizeof(Watch) + watch.key.size();
+  if (watches.insert(std::move(watch)).second) watch_bytes += bytes;
+}
+
+void Transaction::Unwatch() {
+  watches = std::unordered_set<Watch, Watch::Hash>();  // clear() would keep the memory
+  watch_bytes = 0;
+  elided_watch.reset();
+}
+
+bool Transaction::slow() const { return queue.slow() || watches.size() > kFastQueueArguments; }
+
+keyspace::StripeSet Transaction::Stripes() const {
+  keyspace::StripeSet stripes = queue.Stripes();
+  for (const Watch& watch : watches) stripes.AddKey(watch.key);
+  return stripes;
+}
+
+void Transaction::NoteExpired(keyspace::Keyspace& keyspace,
+                              const keyspace::AccessContext& access) const {
+  for (const Watch& watch : watches) {
+    keyspace::Db(keyspace, watch.db, access).NoteExpired(watch.key);
+  }
+  std::vector<int> positions;
+  for (const auto& queued : queue.commands()) {
+    if (!queued.command->Is(commands::kReadOnly) || !queued.refusal.empty()) continue;
+    const keyspace::Db db(keyspace, queued.db, access);
+    const auto args = queued.Args();
+    if (CommandTable::Stripes(*queued.command, args).bits() == ~uint64_t{0}) db.NoteAllExpired();
+    positions.clear();
+    if (!CommandTable::KeyPositions(*queued.command, args, &positions)) continue;
+    for (const int i : positions) db.NoteExpired(queued.args[static_cast<size_t>(i)]);
+  }
+}
+
+void Transaction::AppendRecord(std::string* out) const {
+  if (!queue.has_write()) return;
+  std::vector<raft::WatchedKey> watched;
+  watched.reserve(watches.size());
+  for (const Watch& watch : watches) watched.push_back(watch.Record());
+  size_t writes = 0;
+  for (const auto& queued : queue.commands()) writes += queued.is_write();
+  raft::AppendTransactionHeader(watched, writes, out);
+  for (const auto& queued : queue.commands()) {
+    if (!queued.is_write()) continue;
+    raft::AppendCommandBody(static_cast<uint64_t>(queued.db), queued.LoggedArgs(), out);
+  }
+}
+
+void MultiState::End() {
+  open = refused = false;
+  queue.Clear();
+  Unwatch();
+}
+
+Transaction MultiState::Take() {
+  open = refused = false;
+  return std::exchange<Transaction>(*this, {});
+}
+
+uint64_t CommandSeed(uint64_t seed, uint64_t ordinal) {
+  return Random(seed ^ (ordinal * 0x9e3779b97f4a7c15ULL)).Next();
+}
+
+bool WatchedKeyChanged(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
+                       const raft::WatchedKey& watch) {
+  // The number of databases may have shrunk since WATCH.
+  if (watch.db >= static_cast<uint64_t>(keyspace.databases())) return true;
+  // Another shard may have changed the key.
+  if (keyspace.slots().hides(KeySlot(watch.key))) return true;
+  const keyspace::Db db(keyspace, static_cast<int>(watch.db), access);
+  return db.ChangedSince(watch.key, watch.index, watch.existed);
+}
+
+}  // namespace kiwi::request

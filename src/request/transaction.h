@@ -1,0 +1,162 @@
+// Holds the queued commands and watched keys of a transaction, and encodes them as one log record.
+// These types are not thread-safe.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <unordered_set>
+#include <vector>
+
+#include "base/hash.h"
+#include "commands/core/command.h"
+#include "raft/node/entry_codec.h"
+
+namespace kiwi::request {
+
+// The commands between MULTI and EXEC. Their arguments are copied, because the input buffer is gone
+// by the time of EXEC.
+class QueuedCommands {
+ public:
+  struct Queued {
+    const commands::Command* command = nullptr;
+    std::vector<std::string> args;
+    int db = 0;           // Set by ResolveDatabases.
+    std::string refusal;  // If set, EXEC replies with this error and skips the command.
+    // The logged form of a script or a message. Empty for other commands.
+    std::vector<std::string_view> logged_args;
+    // The internal write that stands for a change of replicated settings, or else empty.
+    std::vector<std::string> settings_write;
+
+    std::vector<std::string_view> Args() const { return {args.begin(), args.end()}; }
+    std::vector<std::string_view> LoggedArgs() const {
+      if (!settings_write.empty()) return {settings_write.begin(), settings_write.end()};
+      return logged_args.empty() ? Args() : logged_args;
+    }
+    // Returns the database that the command selects, or nullopt unless it is a valid SELECT on a
+    // server with `databases` databases.
+    std::optional<int> Selects(int databases) const;
+    bool may_add_memory() const {
+      return is_write() && command->Is(commands::kDenyOom | commands::kScript);
+    }
+    bool is_write() const {
+      return refusal.empty() &&
+             (command->Is(commands::kWrite) || !logged_args.empty() || !settings_write.empty());
+    }
+  };
+
+  // Queues a command. If `refusal` is not empty, EXEC replies with it instead of running the
+  // command.
+  void Add(const commands::Command* command, commands::Args args, std::string_view refusal,
+           std::vector<std::string> settings_write = {});
+  // Returns how much a command adds to bytes(), which is never less than its size in the record.
+  static size_t BytesOf(commands::Args args);
+  // Follows the queued SELECTs, starting from `db`, to assign each command its database before
+  // anything runs.
+  void ResolveDatabases(int db, int databases);
+  void Clear();
+  // Makes EXEC answer the command with `error`, for example because the user has lost the
+  // permission to run it.
+  void Refuse(size_t index, std::string error);
+
+  const std::vector<Queued>& commands() const { return commands_; }
+  // The views must stay valid until the transaction has run.
+  void SetLoggedArgs(size_t index, std::vector<std::string_view> args) {
+    commands_[index].logged_args = std::move(args);
+  }
+  // Returns the database of the last queued SELECT, which may not exist.
+  std::optional<int> selected() const { return selected_; }
+  bool empty() const { return commands_.empty(); }
+  size_t size() const { return commands_.size(); }
+  size_t bytes() const { return bytes_; }
+  bool has_write() const { return has_write_; }
+  bool has_data_write() const { return has_data_write_; }
+  bool has_deny_oom() const { return has_deny_oom_; }
+  bool slow() const { return slow_; }
+  // Returns the stripes that must be locked for the transaction to run atomically.
+  keyspace::StripeSet Stripes() const;
+
+ private:
+  std::vector<Queued> commands_;
+  void Count(const Queued& queued);
+
+  size_t bytes_ = 0;
+  size_t arguments_ = 0;
+  std::optional<int> selected_;
+  bool has_write_ = false;
+  bool has_data_write_ = false;
+  bool has_deny_oom_ = false;
+  bool slow_ = false;
+};
+
+struct Watch {
+  int db = 0;
+  uint64_t index = 0;  // The last applied log index at the time of WATCH.
+  bool existed = false;
+  std::string key;
+
+  raft::WatchedKey Record() const {
+    return {.db = static_cast<uint64_t>(db), .index = index, .existed = existed, .key = key};
+  }
+  bool operator==(const Watch& other) const { return db == other.db && key == other.key; }
+  struct Hash {
+    size_t operator()(const Watch& watch) const {
+      return StringHash()(watch.key) + static_cast<size_t>(watch.db);
+    }
+  };
+};
+
+// The session builds a transaction, and EXEC moves it into the batch that runs it.
+struct Transaction {
+  QueuedCommands queue;
+  std::unordered_set<Watch, Watch::Hash> watches;
+  size_t watch_bytes = 0;
+  // The first WATCH of the current pass that was elided, and so has added no watches (batch.h).
+  std::optional<size_t> elided_watch;
+
+  // Adds a watch unless the key is watched already. Replacing the earlier watch would lose the
+  // changes since then.
+  void AddWatch(Watch watch);
+  void Unwatch();
+  // Returns the size of the queue and the watched keys, which is never less than the size of the
+  // record.
+  size_t bytes() const { return queue.bytes() + watch_bytes; }
+  // Returns true if the transaction must not run on a net loop.
+  bool slow() const;
+  keyspace::StripeSet Stripes() const;
+  // Reports to `access.due` the expiring keys that the reads and watches will meet. The caller
+  // holds all of Stripes().
+  void NoteExpired(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access) const;
+  // Appends the log record of the transaction's writes to `out`. Appends nothing if there are none.
+  void AppendRecord(std::string* out) const;
+};
+
+// The transaction that a connection is building with WATCH and MULTI.
+struct MultiState : Transaction {
+  bool open = false;       // Between MULTI and EXEC.
+  bool refused = false;    // A command was refused since MULTI, so EXEC will abort.
+  bool executing = false;  // EXEC is running the queued commands.
+
+  bool can_exec() const { return open && !refused; }
+  // Returns true if the command is queued for EXEC instead of running now.
+  bool Queues(const commands::Command& command) const {
+    if (!open || command.Is(commands::Special::kLeavesMulti)) return false;
+    return !command.Is(commands::kTransaction) || command.Is(commands::Special::kUnwatch);
+  }
+  // Discards the queue and unwatches all keys.
+  void End();
+  // Ends the transaction, and returns its queue and watches.
+  Transaction Take();
+};
+
+// Returns the random seed for write number `ordinal` of an entry or transaction. It is the same on
+// every node.
+uint64_t CommandSeed(uint64_t seed, uint64_t ordinal);
+
+// Returns true if the key has changed between WATCH and `access`. The caller holds the key's
+// stripe. All nodes use this function, so they reach the same decision.
+bool WatchedKeyChanged(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
+                       const raft::WatchedKey& watch);
+
+}  // namespace kiwi::request

@@ -1,0 +1,265 @@
+#include "request/transaction_runner.h"
+
+#include <algorithm>
+#include <memory>
+#include <utility>
+#include <vector>
+
+#include "commands/core/budget.h"
+#include "commands/core/cluster_mode.h"
+#include "commands/core/handler_call.h"
+#include "keyspace/slot_states.h"
+#include "request/apply_watch.h"
+#include "request/errors.h"
+#include "request/thread_state.h"
+
+namespace kiwi::request {
+
+using commands::Special;
+using keyspace::AccessContext;
+using keyspace::LockMode;
+using keyspace::StripeLock;
+using protocol::ReplyWriter;
+
+namespace {
+
+// Must agree with Applier::ReplayTransaction on the other nodes, which see only the writes.
+bool FitsBudget(const QueuedCommands& queue, keyspace::Keyspace& keyspace,
+                const AccessContext& access) {
+  commands::TransactionEstimate estimate(keyspace, access);
+  return std::ranges::all_of(queue.commands(), [&](const QueuedCommands::Queued& queued) {
+    return !queued.is_write() || commands::IsAlwaysAffordable(*queued.command) ||
+           estimate.Add(*queued.command, queued.Args(), queued.db);
+  });
+}
+
+}  // namespace
+
+Step TransactionRunner::Execute(Batch& batch, Request& request) {
+  SessionState& session = batch.session();
+  const bool open = session.in_transaction();
+  switch (request.command->spec->special) {
+    case Special::kExec:
+      if (session.multi.can_exec()) return ExecuteExec(batch, request);
+      if (!open) return AnswerStatus(batch, request, "ERR EXEC without MULTI");
+      session.multi.End();
+      return AnswerStatus(batch, request,
+                          "EXECABORT Transaction discarded because of previous errors.");
+    case Special::kWatch:
+      return ExecuteWatch(batch, request);
+    case Special::kMulti:
+      session.multi.open = true;
+      break;
+    case Special::kDiscard:
+      if (!open) return AnswerStatus(batch, request, "ERR DISCARD without MULTI");
+      session.multi.End();
+      break;
+    default:
+      session.multi.Unwatch();
+  }
+  return AnswerStatus(batch, request);
+}
+
+// Answers and reports a call with `error`, or with OK if that is empty.
+Step TransactionRunner::AnswerStatus(Batch& batch, Request& request, std::string_view error) {
+  return batch.Answer(request, [&](ReplyWriter& reply) {
+    CommandRecorder::Scope scope(recorder_, batch, Call::Of(batch, request), reply.buffer());
+    error.empty() ? reply.Ok() : reply.Error(error);
+    if (!std::exchange(request.reported, true)) scope.Finish();
+  });
+}
+
+Step TransactionRunner::Enqueue(Batch& batch, Request& request) {
+  SessionState& session = batch.session();
+  if (request.command->Is(commands::kScript)) {
+    if (const auto step = scripts_->AdmitQueued(batch, request)) return *step;
+  }
+  // A transaction that will be aborted need not keep its commands.
+  if (session.multi.can_exec()) {
+    if (const auto step = admission_->AdmitSize(batch, request, session.multi.bytes()))
+      return *step;
+    const commands::Args args = batch.ArgsOf(request);
+    // Shards share their settings, and no transaction spans shards.
+    const bool may_set = request.command->Is(commands::kAdmin) && !keyspace_->slots().sharded();
+    session.multi.queue.Add(
+        request.command, args,
+        admission_->cluster_enabled() ? ClusterModeError(*request.command, args) : "",
+        may_set ? settings_write_of_(*request.command, args) : std::vector<std::string>());
+  }
+  return batch.Answer(request, [](ReplyWriter& reply) { reply.Simple("QUEUED"); });
+}
+
+Step TransactionRunner::ExecuteWatch(Batch& batch, Request& request) {
+  SessionState& session = batch.session();
+  if (const auto step = admission_->AdmitRead(batch, request)) return *step;
+  if (const auto step = admission_->AdmitSize(batch, request, session.multi.bytes())) return *step;
+  if (batch.has_pending_writes()) {
+    if (!session.multi.elided_watch) session.multi.elided_watch = batch.pass.next;
+    return AnswerStatus(batch, request);
+  }
+
+  const raft::LogIndex index = node_->applied_index();
+  // While the rest of its entry is being applied, the client's own write would count as a change.
+  if (index < session.last_write() && !batch.pass.reads_refused) return Step::kAwaitRead;
+  keyspace::DueKeys due = reads_->NewDueKeys();
+  std::vector<Watch> watches;
+  for (const std::string_view key : batch.ArgsOf(request).subspan(1)) {
+    keyspace::StripeSet stripes;
+    stripes.AddKey(key);
+    const StripeLock lock(*keyspace_, stripes, LockMode::kSharedBriefly, ThreadMayBlock());
+    if (!lock.held()) return batch.MoveToWorker();
+    if (reads_->SlotsChanged(batch)) return Step::kEndPass;
+    const keyspace::Db db(*keyspace_, request.db, reads_->Now(&due));
+    watches.push_back({.db = request.db,
+                       .index = index,
+                       .existed = db.FindNoTouch(key) != nullptr,
+                       .key = std::string(key)});
+  }
+  if (reads_->MustExpireFirst(batch, request, due)) return reads_->ExpireFirst(batch, request, due);
+  for (Watch& watch : watches) session.multi.AddWatch(std::move(watch));
+  return AnswerStatus(batch, request);
+}
+
+Step TransactionRunner::ExecuteExec(Batch& batch, Request& request) {
+  SessionState& session = batch.session();
+  QueuedCommands& queue = session.multi.queue;
+  const bool attaches = !queue.has_write() && batch.has_pending_writes();
+  // A long transaction needs a worker. If it only reads, it must not delay the applier either.
+  if (session.multi.slow() && (ThreadMayBlock() == MayBlock::kNo || attaches)) {
+    return batch.MoveToWorker();
+  }
+  queue.ResolveDatabases(request.db, keyspace_->databases());
+  if (!queue.has_write() && !attaches) return RunReadOnly(batch, request);
+
+  if (std::ranges::any_of(queue.commands(), &QueuedCommands::Queued::may_add_memory)) {
+    if (const std::optional<Step> step = memory_->Reserve(batch, request)) return *step;
+    if (request.out_of_memory && queue.has_deny_oom())
+      return recorder_->Reject(batch, request, kOutOfMemoryError);
+  }
+  if (const std::optional<Step> step = scripts_->PrepareQueued(batch, request)) return *step;
+  return Log(batch, request);
+}
+
+Step TransactionRunner::RunReadOnly(Batch& batch, Request& request) {
+  if (const std::optional<Step> step = admission_->AdmitRead(batch, request)) return *step;
+  const Transaction& queued = batch.session().multi;
+  const StripeLock lock(*keyspace_, queued.Stripes(),
+                        queued.slow() ? LockMode::kShared : LockMode::kSharedBriefly,
+                        ThreadMayBlock());
+  if (!lock.held()) return batch.MoveToWorker();
+  if (reads_->SlotsChanged(batch)) return Step::kEndPass;
+
+  // Commands such as PUBLISH cannot be repeated, so expired keys are looked for in advance.
+  keyspace::DueKeys due = reads_->NewDueKeys();
+  const AccessContext access = reads_->Now(&due);
+  queued.NoteExpired(*keyspace_, access);
+  if (reads_->MustExpireFirst(batch, request, due)) return reads_->ExpireFirst(batch, request, due);
+
+  request.transaction = std::make_unique<Transaction>(batch.session().multi.Take());
+  return batch.Answer(request,
+                      [&](ReplyWriter& reply) { Run(batch, request, access, /*seed=*/0, reply); });
+}
+
+Step TransactionRunner::Log(Batch& batch, Request& request) {
+  request.transaction = std::make_unique<Transaction>(batch.session().multi.Take());
+  request.transaction->AppendRecord(batch.NextRecord());
+  batch.pass.slow |= request.transaction->slow();
+  batch.LeaveToApplier(request, RequestState::kExec);
+  // Commands such as SELECT change the session, and later requests depend on that.
+  const bool changes_session =
+      std::ranges::any_of(request.transaction->queue.commands(), [](const auto& queued) {
+        return !queued.command->Is(commands::kWrite | commands::kReadOnly);
+      });
+  return changes_session ? batch.EndPassAfterRequest() : Step::kDone;
+}
+
+void TransactionRunner::LogAgain(Batch& batch, Request& exec) {
+  QueuedCommands& queue = exec.transaction->queue;
+  queue.ResolveDatabases(exec.db, keyspace_->databases());
+  for (size_t i = 0; i < queue.size(); ++i) {
+    const QueuedCommands::Queued& queued = queue.commands()[i];
+    if (!queued.is_write() || !queued.command->Is(commands::kScript)) continue;
+    std::vector<std::string_view> logged = queued.logged_args;
+    logged[1] = batch.requests.Keep(commands::WithLoggedUser(logged[1], batch.session().user()));
+    queue.SetLoggedArgs(i, std::move(logged));
+  }
+  exec.transaction->AppendRecord(batch.NextRecord());
+}
+
+void TransactionRunner::Run(Batch& batch, const Request& exec, const AccessContext& access,
+                            uint64_t seed, ReplyWriter& reply, std::string_view refusal) {
+  SessionState& session = batch.session();
+  session.multi.executing = true;
+  CommandRecorder::Scope scope(recorder_, batch, Call::Of(batch, exec), reply.buffer());
+  scope.NoteQueue(&exec.transaction->queue);
+  const auto changed = [&](const Watch& watch) {
+    return WatchedKeyChanged(*keyspace_, access, watch.Record());
+  };
+  if (!refusal.empty()) {
+    reply.Error(refusal);
+  } else if (std::ranges::any_of(exec.transaction->watches, changed)) {
+    reply.NullArray();
+  } else if (!FitsBudget(exec.transaction->queue, *keyspace_, access)) {
+    reply.Error(commands::kTransactionOverBudget);
+  } else {
+    RunCommands(batch, exec, access, seed, reply);
+  }
+  scope.Finish(exec.transaction->queue.has_write() ? access.log_index : 0);
+  session.multi.executing = false;
+  session.login.EndExec();
+}
+
+void TransactionRunner::RunCommands(Batch& batch, const Request& exec, const AccessContext& access,
+                                    uint64_t seed, ReplyWriter& reply) {
+  SessionState& session = batch.session();
+  const QueuedCommands& queue = exec.transaction->queue;
+  const HoldingStripes holding;
+  const size_t begin = reply.buffer().size();
+  const size_t parts = batch.outcome.deferred.parts();
+  uint64_t writes = 0;
+  commands::Budget budget(*keyspace_);
+
+  reply.Array(queue.size());
+  for (const QueuedCommands::Queued& queued : queue.commands()) {
+    const std::vector<std::string_view> args = queued.Args();
+    const Call call{*queued.command, args, queued.db, exec.tracked};
+    // A deferred scan of all keys might have to be repeated, which a transaction cannot do.
+    auto* const deferred =
+        call.command.Is(commands::kAllStripes) ? nullptr : &batch.outcome.deferred;
+    reply.set_resp_version(session.resp_version());
+    if (!queued.refusal.empty()) {
+      recorder_->NoteSkipped(session, call, queued.refusal);
+      reply.Error(queued.refusal);
+    } else if (queued.is_write() || call.command.Is(Special::kUnwatch)) {
+      CommandRecorder::Scope scope(recorder_, batch, call, reply.buffer());
+      if (queued.is_write()) {
+        const std::vector<std::string_view> logged = queued.LoggedArgs();
+        CallHandler(*keyspace_, *commands::CommandTable::Get().Find(logged),
+                    {.args = logged,
+                     .db = queued.db,
+                     .access = access,
+                     .seed = CommandSeed(seed, writes++),
+                     .client_id = session.id(),
+                     .deferred = deferred,
+                     .budget = &budget},
+                    reply);
+      } else {
+        reply.Ok();  // EXEC has checked and dropped the watches already.
+      }
+      scope.Finish(queued.is_write() ? access.log_index : 0);
+    } else {
+      const ApplyWatch::Suspension not_logged;
+      call.command.Is(commands::kScript) ? scripts_->RunInPlace(batch, exec, call, access, reply)
+                                         : reads_->Run(batch, call, access, deferred, reply);
+    }
+
+    if (!session.CheckReplyBytes(reply.buffer().size() - begin)) {
+      // The client is disconnected, but the remaining writes happen, as they do on the other nodes.
+      batch.outcome.deferred.TakeBack(parts);
+      reply.buffer().resize(begin);
+      if (!queue.has_write()) return;
+    }
+  }
+}
+
+}  // namespace kiwi::request

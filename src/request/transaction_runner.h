@@ -1,0 +1,70 @@
+// Implements MULTI, EXEC, DISCARD, WATCH and UNWATCH. A transaction that writes becomes one log
+// record.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "keyspace/keyspace.h"
+#include "raft/node/node.h"
+#include "request/admission.h"
+#include "request/batch.h"
+#include "request/command_recorder.h"
+#include "request/maxmemory.h"
+#include "request/read_path.h"
+#include "request/script_runner.h"
+
+namespace kiwi::request {
+
+// The class is thread-safe. Only the owner of a batch may pass it in.
+class TransactionRunner {
+ public:
+  // Returns the internal write that has the whole effect of a call, or nothing if there is none.
+  using SettingsWriteOf = std::vector<std::string> (*)(const commands::Command&, commands::Args);
+
+  // The collaborators must outlive every call.
+  TransactionRunner(keyspace::Keyspace* keyspace, const raft::Node* node, Admission* admission,
+                    MemoryLimiter* memory, ReadPath* reads, ScriptRunner* scripts,
+                    CommandRecorder* recorder, SettingsWriteOf settings_write_of)
+      : keyspace_(keyspace),
+        node_(node),
+        admission_(admission),
+        memory_(memory),
+        reads_(reads),
+        scripts_(scripts),
+        recorder_(recorder),
+        settings_write_of_(settings_write_of) {}
+
+  // Runs an admitted transaction command.
+  Step Execute(Batch& batch, Request& request);
+  // Adds an admitted request to the session's open transaction.
+  Step Enqueue(Batch& batch, Request& request);
+  // Runs the transaction of `exec`, whose stripes are held. `seed` is the seed of its log record.
+  // If `refusal` is not empty, it is the error reply and nothing runs.
+  void Run(Batch& batch, const Request& exec, const keyspace::AccessContext& access, uint64_t seed,
+           protocol::ReplyWriter& reply, std::string_view refusal = {});
+  // Appends the record of a logged EXEC again, after its user has changed.
+  void LogAgain(Batch& batch, Request& exec);
+
+ private:
+  Step ExecuteWatch(Batch& batch, Request& request);
+  Step ExecuteExec(Batch& batch, Request& request);
+  Step RunReadOnly(Batch& batch, Request& request);
+  Step Log(Batch& batch, Request& request);
+  void RunCommands(Batch& batch, const Request& exec, const keyspace::AccessContext& access,
+                   uint64_t seed, protocol::ReplyWriter& reply);
+  Step AnswerStatus(Batch& batch, Request& request, std::string_view error = {});
+
+  keyspace::Keyspace* const keyspace_;
+  const raft::Node* const node_;
+  Admission* const admission_;
+  MemoryLimiter* const memory_;
+  ReadPath* const reads_;
+  ScriptRunner* const scripts_;
+  CommandRecorder* const recorder_;
+  const SettingsWriteOf settings_write_of_;
+};
+
+}  // namespace kiwi::request

@@ -1,0 +1,186 @@
+#include "request/upload.h"
+
+#include <sys/mman.h>
+
+#include <algorithm>
+#include <memory>
+#include <utility>
+
+#include "base/random.h"
+#include "base/thresholds.h"
+#include "commands/keys/upload.h"
+#include "request/errors.h"
+
+namespace kiwi::request {
+
+std::unique_ptr<LargeArgs> LargeArgs::Of(const commands::Command& command, commands::Args args) {
+  const bool any = std::any_of(args.begin(), args.end(),
+                               [](std::string_view arg) { return arg.size() >= kUploadBytesMin; });
+  std::vector<int> keys;
+  if (!any || !commands::TakesUploads(command) ||
+      !commands::CommandTable::KeyPositions(command, args, &keys)) {
+    return nullptr;
+  }
+  auto large = std::make_unique<LargeArgs>();
+  large->texts = {std::string(commands::kWithUploadsCommand), {}};
+  for (size_t i = 1; i < args.size(); ++i) {
+    const bool is_key = std::find(keys.begin(), keys.end(), static_cast<int>(i)) != keys.end();
+    if (args[i].size() < kUploadBytesMin || is_key) continue;
+    const std::string id = std::to_string(EntropySeed());
+    large->arguments.push_back({.place = i, .id = id, .bytes = args[i]});
+    large->texts.push_back(std::to_string(i));
+    large->texts.push_back(id);
+  }
+  if (large->arguments.empty()) return nullptr;
+  large->texts[1] = std::to_string(large->arguments.size());
+  large->logged.assign(large->texts.begin(), large->texts.end());
+  large->logged.insert(large->logged.end(), args.begin(), args.end());
+  for (const Argument& argument : large->arguments) {
+    large->logged[large->texts.size() + argument.place] = {};
+  }
+  return large;
+}
+
+namespace {
+
+constexpr size_t kPieceBytes = size_t{256} << 10;
+constexpr int kPiecesInFlightMax = 4;
+// A leader change loses pieces. An upload retries at most this many times.
+constexpr int kRepeatsMax = 10;
+constexpr uintptr_t kPageBytes = 4096;
+
+}  // namespace
+
+Upload::Upload(raft::Node& node, MemoryBudget& budget, Dispatcher& dispatcher, Batch& batch)
+    : node_(node),
+      budget_(budget),
+      dispatcher_(dispatcher),
+      batch_(batch),
+      args_(*batch.large_args),
+      repeats_left_(kRepeatsMax) {}
+
+void Upload::Begin(raft::Node& node, MemoryBudget& budget, Dispatcher& dispatcher, Batch& batch) {
+  auto* const upload = new Upload(node, budget, dispatcher, batch);  // Finish deletes it.
+  upload->mu_.Lock();
+  upload->Advance();
+}
+
+void Upload::Drop(raft::Node& node, const std::string& id) {
+  InternalWrite::Propose(node, runtime::Priority::kLow, 0,
+                         {std::string(commands::kDropUploadCommand), id},
+                         [](const WriteResult&) {});
+}
+
+void Upload::DropAll(raft::Node& node, const LargeArgs& args) {
+  for (const LargeArgs::Argument& argument : args.arguments) Drop(node, argument.id);
+}
+
+void Upload::Advance() {
+  if (proposing_) return mu_.Unlock();  // The proposing thread will check again.
+  proposing_ = true;
+  for (Piece piece; TakeNext(&piece);) {
+    ++in_flight_;
+    mu_.Unlock();
+    Propose(piece);  // OnReply may run before this returns.
+    mu_.Lock();
+  }
+  proposing_ = false;
+  const bool over = in_flight_ == 0;
+  mu_.Unlock();
+  if (over) Finish();
+}
+
+// Returns false if no piece may be proposed now, or none is left.
+bool Upload::TakeNext(Piece* piece) {
+  if (!args_.error.empty() || in_flight_ == kPiecesInFlightMax) return false;
+  if (repeats_) {
+    if (in_flight_ > 0) return false;
+    repeats_ = false;
+    next_ = held_;
+  }
+  if (next_ == args_.arguments[argument_].bytes.size()) {
+    if (in_flight_ > 0 || argument_ + 1 == args_.arguments.size()) return false;
+    ++argument_;
+    next_ = held_ = 0;
+    given_back_ = 0;
+  }
+  const uint64_t size = args_.arguments[argument_].bytes.size();
+  const uint64_t end = std::min<uint64_t>(next_ + kPieceBytes, size);
+  const uint64_t growth = std::min(end - next_, batch_.pass.reservation.growth);
+  batch_.pass.reservation.growth -= growth;
+  *piece = {
+      .argument = argument_, .begin = std::exchange(next_, end), .end = end, .growth = growth};
+  return true;
+}
+
+void Upload::Propose(const Piece& piece) {
+  const LargeArgs::Argument& argument = args_.arguments[piece.argument];
+  const std::string_view bytes = argument.bytes.substr(piece.begin, piece.end - piece.begin);
+  InternalWrite::ProposeBulk(
+      node_, batch_.priority(), piece.growth,
+      {std::string(commands::kUploadCommand), argument.id, std::to_string(argument.bytes.size()),
+       std::to_string(piece.begin), std::string(bytes)},
+      [this, piece](const WriteResult& result) { OnReply(piece, result); });
+  node_.WakeLog();
+}
+
+void Upload::OnReply(const Piece& piece, const WriteResult& result) {
+  mu_.Lock();
+  --in_flight_;
+  NoteReply(piece, result);
+  Advance();
+}
+
+// A piece's reply is the number of the argument's bytes that the keyspace holds.
+void Upload::NoteReply(const Piece& piece, const WriteResult& result) {
+  if (!result.ok()) {
+    const bool lost = result.status().code() == StatusCode::kNoQuorum;
+    if (lost && Repeat()) return;
+    if (args_.error.empty()) args_.error = lost ? kNoLeaderError : result.status().message();
+    return;
+  }
+  const uint64_t held = result->count;
+  if (held > held_) {
+    ReleaseMemory(held - held_);
+    held_ = held;
+    GiveBackInput();
+  }
+  if (held >= piece.end) return;
+  // An earlier piece was lost, or the whole upload.
+  if (held < held_ || !Repeat()) args_.error = commands::kUploadLostError;
+}
+
+bool Upload::Repeat() {
+  if (!repeats_ && repeats_left_-- == 0) return false;
+  return repeats_ = true;
+}
+
+// Returns uploaded bytes to the memory budget, because the keyspace counts them now.
+void Upload::ReleaseMemory(uint64_t bytes) {
+  Pass::Reservation& reservation = batch_.pass.reservation;
+  bytes = std::min(bytes, reservation.taken);
+  reservation.taken -= bytes;
+  budget_.Return(bytes);
+}
+
+// At least the first page stays, because the command logs show how an argument begins.
+void Upload::GiveBackInput() {
+  if (args_.keeps_input) return;
+  const auto begin = reinterpret_cast<uintptr_t>(args_.arguments[argument_].bytes.data());
+  if (given_back_ == 0) given_back_ = (begin / kPageBytes + 2) * kPageBytes;
+  const uintptr_t end = (begin + held_) / kPageBytes * kPageBytes;
+  if (end <= given_back_) return;
+  (void)madvise(reinterpret_cast<void*>(given_back_), end - given_back_, MADV_DONTNEED);
+  given_back_ = end;
+}
+
+void Upload::Finish() {
+  const std::unique_ptr<Upload> self(this);
+  if (!args_.error.empty()) {
+    DropAll(node_, args_);
+    node_.WakeLog();
+  }
+  dispatcher_.Resume(batch_);
+}
+
+}  // namespace kiwi::request

@@ -1,0 +1,93 @@
+// Logs the large arguments of a write in pieces, ahead of the command itself. Other writes can run
+// between the pieces, and the client's input buffer is released piece by piece.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/mutex.h"
+#include "commands/core/command.h"
+#include "raft/node/node.h"
+#include "request/batch.h"
+#include "request/dispatcher.h"
+#include "request/internal_write.h"
+#include "request/maxmemory.h"
+
+namespace kiwi::request {
+
+struct LargeArgs {
+  // Returns null if the command takes no uploads or has no large argument besides its keys. The
+  // result points into `args`.
+  static std::unique_ptr<LargeArgs> Of(const commands::Command& command, commands::Args args);
+
+  struct Argument {
+    size_t place = 0;        // The argument's index in the command.
+    std::string id;          // The id of the upload.
+    std::string_view bytes;  // Points into the client's input.
+  };
+  std::vector<Argument> arguments;
+  // The logged form of the command, which refers to the uploads by id.
+  std::vector<std::string_view> logged;
+  std::vector<std::string> texts;  // The strings that `logged` adds to the arguments.
+  std::string error;               // The error reply if the upload has failed.
+  // If false, the upload releases most of each argument's pages, which then read as zeros.
+  bool keeps_input = false;
+};
+
+// An upload owns itself. It also owns the batch until it resumes it.
+class Upload {
+ public:
+  // Uploads batch.large_args. The batch is resumed once the keyspace holds all pieces, or
+  // LargeArgs::error is set.
+  static void Begin(raft::Node& node, MemoryBudget& budget, Dispatcher& dispatcher, Batch& batch);
+  // Drops an upload whose command will never be logged. Call Node::WakeLog once after a series of
+  // calls.
+  static void Drop(raft::Node& node, const std::string& id);
+  // Calls Drop for each large argument.
+  static void DropAll(raft::Node& node, const LargeArgs& args);
+
+ private:
+  struct Piece {
+    size_t argument = 0;
+    uint64_t begin = 0;
+    uint64_t end = 0;
+    uint64_t growth = 0;  // The piece's share of the command's memory reservation.
+  };
+
+  Upload(raft::Node& node, MemoryBudget& budget, Dispatcher& dispatcher, Batch& batch);
+  // Proposes pieces until enough are in flight. Only one thread at a time proposes, because the
+  // pieces must stay in order. Deletes this object after the last reply.
+  void Advance() KIWI_RELEASE(mu_);
+  bool TakeNext(Piece* piece) KIWI_REQUIRES(mu_);
+  void Propose(const Piece& piece);
+  void OnReply(const Piece& piece, const WriteResult& result) KIWI_EXCLUDES(mu_);
+  void NoteReply(const Piece& piece, const WriteResult& result) KIWI_REQUIRES(mu_);
+  bool Repeat() KIWI_REQUIRES(mu_);  // Schedules a retry. Returns false if none is left.
+  void ReleaseMemory(uint64_t bytes) KIWI_REQUIRES(mu_);
+  void GiveBackInput() KIWI_REQUIRES(mu_);
+  void Finish();
+
+  raft::Node& node_;
+  MemoryBudget& budget_;
+  Dispatcher& dispatcher_;
+  Batch& batch_;
+  LargeArgs& args_;
+
+  Mutex mu_;
+  size_t argument_ KIWI_GUARDED_BY(mu_) = 0;  // The argument that is being uploaded.
+  uint64_t next_ KIWI_GUARDED_BY(mu_) = 0;    // The offset of the next piece.
+  uint64_t held_ KIWI_GUARDED_BY(mu_) = 0;    // The argument's bytes that the keyspace holds.
+  int in_flight_ KIWI_GUARDED_BY(mu_) = 0;    // Pieces in flight.
+  bool proposing_ KIWI_GUARDED_BY(mu_) = false;
+  // Set if pieces were lost. Once none is in flight, the upload resumes from held_.
+  bool repeats_ KIWI_GUARDED_BY(mu_) = false;
+  int repeats_left_ KIWI_GUARDED_BY(mu_);
+  // The end of the argument's pages that have been returned to the system.
+  uintptr_t given_back_ KIWI_GUARDED_BY(mu_) = 0;
+};
+
+}  // namespace kiwi::request

@@ -1,0 +1,54 @@
+#include "request/transaction.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+#include <vector>
+
+namespace kiwi::request {
+namespace {
+
+void Queue(const std::vector<std::string>& words, Transaction* transaction) {
+  const std::vector<std::string_view> args(words.begin(), words.end());
+  transaction->queue.Add(commands::CommandTable::Get().Find(args), args, /*refusal=*/"");
+}
+
+TEST(TransactionTest, IsSlowWithManyOrLargeCommands) {
+  Transaction few;
+  for (int i = 0; i < 50; ++i) Queue({"SET", "key", "value"}, &few);
+  EXPECT_FALSE(few.slow());
+
+  Transaction one_large;
+  std::vector<std::string> unlink(100'000, "key");
+  unlink[0] = "UNLINK";
+  Queue(unlink, &one_large);
+  EXPECT_TRUE(one_large.slow());
+
+  Transaction many_small;
+  for (int i = 0; i < 1000; ++i) Queue({"SET", "key", "value"}, &many_small);
+  EXPECT_TRUE(many_small.slow());
+
+  Transaction long_value;
+  Queue({"SET", "key", std::string(10 << 20, 'x')}, &long_value);
+  EXPECT_TRUE(long_value.slow());
+
+  Transaction watching;
+  for (int i = 0; i < 1000; ++i) watching.AddWatch({.db = 0, .key = std::to_string(i)});
+  EXPECT_TRUE(watching.slow());
+}
+
+TEST(TransactionTest, WatchesAKeyOnceInEachDatabase) {
+  Transaction transaction;
+  transaction.AddWatch({.db = 0, .existed = true, .key = "key"});
+  const size_t bytes = transaction.bytes();
+  transaction.AddWatch({.db = 0, .existed = false, .key = "key"});
+  EXPECT_EQ(transaction.bytes(), bytes);
+  EXPECT_TRUE(transaction.watches.begin()->existed);
+  transaction.AddWatch({.db = 1, .existed = true, .key = "key"});
+  EXPECT_EQ(transaction.watches.size(), 2U);
+  transaction.Unwatch();
+  EXPECT_EQ(transaction.bytes(), 0U);
+}
+
+}  // namespace
+}  // namespace kiwi::request
