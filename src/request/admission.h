@@ -27,7 +27,7 @@ namespace kiwi::request {
 
 // --- the state of the node ---
 //
-// The gate refuses commands while the node is not serving (identity/condition.h). As in Redis,
+// The gate refuses commands while the node is not serving (identity/view.h). As in Redis,
 // commands that need no data pass, such as INFO and RAFT.STATUS: those flagged `loading`, or
 // `stale` on a barred node. The authorizer may still refuse them.
 

@@ -3,7 +3,7 @@
 // - One batch in sixteen is timed for the histograms of stage_stats.h.
 // - A batch with an id from CLIENT TRACE writes a log line at each step (base/trace.h).
 // - A batch that has a W3C traceparent, or is sampled for export, gets an OpenTelemetry span with a
-//   child for each stage (base/span.h). The attributes follow the conventions for databases. They
+//   child for each stage (base/trace.h). The attributes follow the conventions for databases. They
 //   never include an argument or a reply, so no key, value or password leaves the server.
 #pragma once
 

@@ -38,7 +38,7 @@ enum class ProposalError : uint8_t {
   kOutOfMemory,  // The leader has too little memory for the proposal.
 };
 
-// When a proposal reached each step, in Ticks (base/ticks.h); 0 if this node has not seen the step.
+// When a proposal reached each step, in Ticks (base/clock.h); 0 if this node has not seen the step.
 // A follower knows only `proposed`, the time at which it forwarded the proposal.
 struct LogTimes {
   uint64_t proposed = 0;  // The entry was built.
