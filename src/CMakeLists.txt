@@ -33,7 +33,7 @@ function(kiwi_library folder)
   # Optimising instrumented code doubles its compile time, which pays only on the path of a command.
   # A precompiled header serves one level of optimisation.
   set(header_owner kiwi_base)
-  if(KIWI_SANITIZE AND folder MATCHES "^(archive|config|ctl|datadir|identity|membership|server|shard)")
+  if(KIWI_SANITIZE AND folder MATCHES "^(backup|config|ctl|datadir|identity|membership|sentinel|server|shard)")
     target_compile_options(${name} PRIVATE -O0)
     set(header_owner kiwi_config)
   endif()
@@ -100,6 +100,7 @@ kiwi_library(raft/node kiwi_raft_storage kiwi_raft_transport)
 kiwi_library(raft/snapshot kiwi_raft_node)
 kiwi_library(shard/core kiwi_identity)
 kiwi_library(shard/plan kiwi_shard_core)
+kiwi_library(datadir kiwi_identity kiwi_keyspace kiwi_raft_node)
 kiwi_library(script kiwi_keyspace kiwi_protocol deps::lua)
 if(KIWI_SANITIZE STREQUAL "fuzzer")
   target_compile_definitions(kiwi_script PRIVATE KIWI_HEAP_REDZONES)
@@ -114,33 +115,25 @@ foreach(symbol pow sprintf __sprintf_chk strcoll lua_tointeger lua_checkstack lu
                _Z12luaD_precallP9lua_StateP10lua_TValuei _Z12luaD_poscallP9lua_StateP10lua_TValue)
   target_link_options(kiwi_script INTERFACE LINKER:--wrap=${symbol})
 endforeach()
-# These two link each other: ACL rules name commands, and the command table lists the ACL command.
+# The command table lists the families of all folders (server/families.cc), so the libraries from here on link in a cycle.
+kiwi_library(commands kiwi_config kiwi_rdb_values kiwi_script kiwi_client kiwi_server)
+set_target_properties(kiwi_commands PROPERTIES LINK_INTERFACE_MULTIPLICITY 4)
 kiwi_library(acl kiwi_commands)
-kiwi_library(commands kiwi_acl kiwi_config kiwi_rdb_values kiwi_script kiwi_client kiwi_shard_core)
-kiwi_library(connection kiwi_commands kiwi_net)
+kiwi_library(shard/log kiwi_acl kiwi_shard_core)
+kiwi_library(connection kiwi_acl kiwi_net)
+kiwi_library(sentinel kiwi_connection)
 kiwi_library(replication kiwi_connection kiwi_datadir)
 kiwi_library(pubsub kiwi_replication kiwi_raft_snapshot)
-kiwi_library(datadir kiwi_identity kiwi_keyspace kiwi_raft_node)
-kiwi_library(request kiwi_pubsub kiwi_datadir)
-kiwi_library(archive kiwi_request)
-kiwi_library(membership kiwi_request)
-kiwi_library(shard/node kiwi_membership)
-kiwi_library(shard/directory kiwi_shard_node)
-kiwi_library(shard/publish kiwi_shard_node)
-kiwi_library(shard/balancer kiwi_shard_node kiwi_shard_plan)
-kiwi_library(shard/migration kiwi_shard_node)
-kiwi_library(shard/shared kiwi_shard_node)
-kiwi_library(server kiwi_archive
-             kiwi_shard_balancer
-             kiwi_shard_directory
-             kiwi_shard_publish
-             kiwi_shard_migration
-             kiwi_shard_shared
-             kiwi_shard_node)
-kiwi_library(ctl kiwi_archive kiwi_client kiwi_membership kiwi_rdb_format deps::cli11)
+kiwi_library(request kiwi_pubsub kiwi_shard_log)
+kiwi_library(memory kiwi_request)
+kiwi_library(membership kiwi_request kiwi_sentinel)
+kiwi_library(sharding kiwi_membership kiwi_memory kiwi_shard_plan)
+kiwi_library(backup kiwi_sharding)
+kiwi_library(server kiwi_backup)
+kiwi_library(ctl kiwi_server deps::cli11)
 
 # Tests, benchmarks and examples replace these sources at link time, so each needs its own object file.
-set_source_files_properties(commands/core/feature_level.cc commands/core/table.cc runtime/priority_channel.cc
+set_source_files_properties(commands/core/feature_level.cc server/families.cc runtime/priority_channel.cc
                             storage/kv/backends.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 
 add_library(kiwi_server_main OBJECT server/main.cc)

@@ -18,8 +18,8 @@
 #include "base/function_ref.h"
 #include "base/mutex.h"
 #include "base/strangers.h"
-#include "commands/views/client_info.h"
-#include "commands/views/pubsub_view.h"
+#include "commands/core/client_info.h"
+#include "commands/core/pubsub_view.h"
 
 namespace kiwi::connection {
 

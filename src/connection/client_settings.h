@@ -14,7 +14,7 @@
 
 #include "base/mutex.h"
 #include "commands/core/command.h"
-#include "commands/views/session_view.h"
+#include "commands/core/session_view.h"
 #include "runtime/priority.h"
 
 namespace kiwi::connection {

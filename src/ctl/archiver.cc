@@ -11,7 +11,7 @@
 #include <utility>
 #include <vector>
 
-#include "archive/writer.h"
+#include "backup/writer.h"
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/numbers.h"
@@ -190,9 +190,9 @@ void ArchiveMarker::Send(const Address& node, const Mark& mark) {
 }
 
 // Fills in the index and the term of `backup`.
-Result<archive::Backup> FetchLeadersBackup(const ArchiverOptions& options, uint64_t generation,
-                                           const std::string& path, archive::Backup backup,
-                                           Clock* clock) {
+Result<backup::Backup> FetchLeadersBackup(const ArchiverOptions& options, uint64_t generation,
+                                          const std::string& path, backup::Backup backup,
+                                          Clock* clock) {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<Client> leader,
                         ClusterClient(options.cluster, clock).ConnectToLeader());
   KIWI_ASSIGN_OR_RETURN(const Value status, leader->Command({"RAFT.STATUS"}));
@@ -208,7 +208,7 @@ Result<archive::Backup> FetchLeadersBackup(const ArchiverOptions& options, uint6
 
 // Returns the time from which the archive must stay restorable. The clock may have jumped, so the span between two
 // backups counts only up to a limit. A backup with a wrong time never makes an earlier one look expired.
-int64_t RetainedSinceMs(const std::vector<archive::Backup>& backups, const ArchiverOptions& options,
+int64_t RetainedSinceMs(const std::vector<backup::Backup>& backups, const ArchiverOptions& options,
                         int64_t now_ms) {
   int64_t left_ms = options.retain_s * 1000;
   const int64_t span_max_ms = std::max(options.backup_every_s * 1000, left_ms / 4);
@@ -226,7 +226,7 @@ int64_t RetainedSinceMs(const std::vector<archive::Backup>& backups, const Archi
 // Entries keep flowing while a backup is fetched. Otherwise each long backup could cause a gap.
 class Archiver {
  public:
-  Archiver(const ArchiverOptions& options, archive::Writer* writer, Clock* clock)
+  Archiver(const ArchiverOptions& options, backup::Writer* writer, Clock* clock)
       : options_(options),
         writer_(*writer),
         manifest_(writer->manifest()),
@@ -320,7 +320,7 @@ class Archiver {
     if (!manifest_.Restorable()) return true;
     if (options_.once && took_backup_) return false;
     // After an upgrade or a rotation, a restore should need neither the old build nor the old key.
-    const archive::Backup& last = manifest_.backups.back();
+    const backup::Backup& last = manifest_.backups.back();
     return last.stamp != stamp_ ||
            std::abs(clock_->WallMs() - last.unix_ms) >= options_.backup_every_s * 1000;
   }
@@ -330,13 +330,13 @@ class Archiver {
     options.cluster = source_.cluster();
     backup_ = std::async(std::launch::async, FetchLeadersBackup, std::move(options),
                          manifest_.generation, writer_.NewBackupPath(),
-                         archive::Backup{.unix_ms = clock_->WallMs(), .stamp = stamp_}, clock_);
+                         backup::Backup{.unix_ms = clock_->WallMs(), .stamp = stamp_}, clock_);
   }
 
   Status FinishBackup() {
     if (!backup_.valid() || backup_.wait_for(std::chrono::seconds(0)) != std::future_status::ready)
       return {};
-    const Result<archive::Backup> backup = backup_.get();
+    const Result<backup::Backup> backup = backup_.get();
     if (!backup.ok()) {
       if (options_.once) return backup.status();
       backup_pause_ms_ = std::clamp(2 * backup_pause_ms_, kBackupPauseMinMs, kBackupPauseMaxMs);
@@ -358,8 +358,8 @@ class Archiver {
   }
 
   const ArchiverOptions& options_;
-  archive::Writer& writer_;
-  const archive::Manifest& manifest_;
+  backup::Writer& writer_;
+  const backup::Manifest& manifest_;
   Clock* const clock_;
   ArchiveSource source_;
   ArchiveMarker marker_;
@@ -369,7 +369,7 @@ class Archiver {
   std::string stamp_;      // This is the leader's last one.
   std::string last_error_;
 
-  std::future<Result<archive::Backup>> backup_;
+  std::future<Result<backup::Backup>> backup_;
   bool took_backup_ = false;
   int64_t backup_pause_ms_ = 0;
   int64_t retry_ns_ = 0;
@@ -378,8 +378,8 @@ class Archiver {
 }  // namespace
 
 Status RunArchiver(const ArchiverOptions& options, Clock* clock) {
-  KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<archive::Writer> writer,
-                        archive::Writer::Open(options.dir));
+  KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<backup::Writer> writer,
+                        backup::Writer::Open(options.dir));
   return Archiver(options, writer.get(), clock).Run();
 }
 

@@ -9,7 +9,7 @@
 #include <set>
 #include <utility>
 
-#include "archive/reader.h"
+#include "backup/reader.h"
 #include "ctl/member.h"
 #include "ctl/offline/stopped_node.h"
 #include "ctl/offline/stored_checkpoint.h"
@@ -144,12 +144,12 @@ Status CheckNoNodeNeeds(const KeyIds& retired, const KeyFile& file,
 Status CheckKeysOpen(const OfflineSource& source) {
   if (!source.IsDirectory()) return OpenCheckpoint(source.path, source.keys).status();
   if (IsBackupFolder(source.path)) return CheckBackupFolder(source.path, source.keys);
-  if (!archive::IsArchive(source.path)) return StoppedNode::Open(source).status();
-  for (const std::string& earlier : archive::ListEarlierArchives(source.path))
+  if (!backup::IsArchive(source.path)) return StoppedNode::Open(source).status();
+  for (const std::string& earlier : backup::ListEarlierArchives(source.path))
     KIWI_RETURN_IF_ERROR(CheckKeysOpen({.path = earlier, .log_dir = {}, .keys = source.keys}));
-  KIWI_ASSIGN_OR_RETURN(const archive::Reader reader,
-                        archive::Reader::Open(source.path, source.keys));
-  for (const archive::Backup& backup : reader.manifest().backups)
+  KIWI_ASSIGN_OR_RETURN(const backup::Reader reader,
+                        backup::Reader::Open(source.path, source.keys));
+  for (const backup::Backup& backup : reader.manifest().backups)
     KIWI_RETURN_IF_ERROR(reader.ReadHost(backup).status());
   return reader.ForEachEntry(0, raft::kNoLimit, [](const raft::Entry&) { return Status(); });
 }

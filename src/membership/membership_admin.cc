@@ -30,10 +30,10 @@ MembershipAdmin::MembershipAdmin(const LocalNode& local, const HealthCheck* heal
 
 // --- Reports ---
 
-commands::ClusterReport MembershipAdmin::Report(bool tls) {
+ClusterReport MembershipAdmin::Report(bool tls) {
   const raft::NodeStatus status = local_.node().GetStatus();
   Cluster* const cluster = local_.cluster;
-  commands::ClusterReport report;
+  ClusterReport report;
   const raft::Membership& group = status.membership.cluster_id != 0
                                       ? status.membership
                                       : local_.engine->remembered_membership();
@@ -61,14 +61,14 @@ commands::ClusterReport MembershipAdmin::Report(bool tls) {
 }
 
 void MembershipAdmin::DescribeMembers(const raft::NodeStatus& status, bool tls,
-                                      commands::ClusterReport* report) {
+                                      ClusterReport* report) {
   Cluster* const cluster = local_.cluster;
   std::vector<raft::PeerLinkStats> links;
   if (cluster != nullptr) links = cluster->transport().stats();
   for (const raft::Member& known : status.membership.members) {
-    commands::MemberReport member{.id = known.id,
-                                  .raft = {known.raft_host, known.raft_port},
-                                  .client = {known.client_host, known.ClientPort(tls)}};
+    MemberReport member{.id = known.id,
+                        .raft = {known.raft_host, known.raft_port},
+                        .client = {known.client_host, known.ClientPort(tls)}};
     if (known.id == status.leader) report->leader_client = member.client;
     const bool voter = raft::Contains(status.membership.voters, known.id);
     member.role = known.id == status.leader ? "leader" : voter ? "voter" : "learner";

@@ -17,13 +17,15 @@ ClientAddress ClientAddressOf(const raft::Member& member) {
   return {member.client_host, member.ClientPort(/*tls=*/false), member.client_tls_port};
 }
 
-Roster::Roster(raft::Node* node, ClientAddress own, bool cluster_enabled, Clock* clock)
-    : node_(node),
+Roster::Roster(const LocalNode& local, ClientAddress own, bool cluster_enabled,
+               std::string sentinel_name)
+    : local_(local),
+      node_(&local.node()),
       own_host_(std::move(own.host)),
       own_port_(own.port),
       own_tls_port_(own.tls_port),
       cluster_enabled_(cluster_enabled),
-      clock_(clock) {}
+      sentinel_name_(std::move(sentinel_name)) {}
 
 ClientAddress Roster::AddressOf(raft::NodeId id) const {
   if (id == node_->id()) return {.host = own_host_, .port = own_port_, .tls_port = own_tls_port_};
@@ -44,7 +46,7 @@ std::optional<LeaderChange> Roster::Maintain() {
   return change;
 }
 
-commands::ClusterState Roster::Describe(const raft::Transport* transport) const {
+commands::ClusterState Roster::Describe() const {
   const raft::NodeStatus status = node_->GetStatus();
   commands::ClusterState cluster;
   cluster.enabled = cluster_enabled_;
@@ -83,10 +85,10 @@ commands::ClusterState Roster::Describe(const raft::Transport* transport) const 
     return std::find_if(cluster.nodes.begin(), cluster.nodes.end(),
                         [id](const commands::ClusterNode& n) { return n.node == id; });
   };
-  if (transport != nullptr) {
+  if (local_.cluster != nullptr) {
     const int64_t now_ms =
         SystemClock().MonotonicNs() / 1'000'000;  // The transport uses this clock.
-    for (const raft::PeerLinkStats& link : transport->stats()) {
+    for (const raft::PeerLinkStats& link : local_.cluster->transport().stats()) {
       cluster.messages_sent += link.messages_sent;
       cluster.messages_received += link.messages_received;
       const auto node = find(link.id);
@@ -94,9 +96,9 @@ commands::ClusterState Roster::Describe(const raft::Transport* transport) const 
       const int64_t silent_ms = link.SilentMs();
       node->linked = link.connected;
       node->failed = silent_ms < 0 || silent_ms > kFailedAfterMs;
-      node->heard_ms = silent_ms < 0 ? 0 : clock_->WallMs() - silent_ms;
+      node->heard_ms = silent_ms < 0 ? 0 : local_.clock->WallMs() - silent_ms;
       node->lag_s = std::max<int64_t>(silent_ms, 0) / 1000;
-      node->linked_since_ms = clock_->WallMs() - (now_ms - link.connected_since_ms);
+      node->linked_since_ms = local_.clock->WallMs() - (now_ms - link.connected_since_ms);
       node->bytes_queued = link.bytes_queued;
     }
   }
@@ -112,6 +114,8 @@ commands::ClusterState Roster::Describe(const raft::Transport* transport) const 
   if (const auto node = find(leader); !cluster.ok && node != cluster.nodes.end()) {
     node->failed = node->node != status.id;
   }
+  cluster.ok = cluster.ok && local_.gate->open();
+  cluster.sentinel_name = sentinel_name_;
   return cluster;
 }
 

@@ -7,9 +7,8 @@
 #include <string>
 
 #include "base/clock.h"
-#include "commands/views/cluster_state.h"
-#include "raft/node/node.h"
-#include "raft/transport/transport.h"
+#include "commands/core/cluster_state.h"
+#include "membership/local_node.h"
 
 namespace kiwi::membership {
 
@@ -28,10 +27,12 @@ struct LeaderChange {
 
 class Roster {
  public:
-  // Both pointers must outlive the object. Clients reach this node at `own`.
-  Roster(raft::Node* node, ClientAddress own, bool cluster_enabled, Clock* clock);
+  // Clients reach this node at `own`, and ask SENTINEL for `sentinel_name`.
+  Roster(const LocalNode& local, ClientAddress own, bool cluster_enabled,
+         std::string sentinel_name);
 
   bool cluster_enabled() const { return cluster_enabled_; }
+  const std::string& sentinel_name() const { return sentinel_name_; }
   // Thread-safe. The ports are as in ClientAddress.
   void SetOwnPorts(int port, int tls_port) {
     own_port_ = port;
@@ -40,18 +41,19 @@ class Roster {
   // Call a few times per second, on one thread. Returns each change from one known leader to
   // another once.
   std::optional<LeaderChange> Maintain();
-  // Thread-safe. `transport` is null on a node without peers.
-  commands::ClusterState Describe(const raft::Transport* transport) const;
+  // Thread-safe.
+  commands::ClusterState Describe() const;
 
  private:
   ClientAddress AddressOf(raft::NodeId id) const;
 
+  const LocalNode local_;
   raft::Node* const node_;
   const std::string own_host_;
   std::atomic<int> own_port_;
   std::atomic<int> own_tls_port_;
   const bool cluster_enabled_;
-  Clock* const clock_;
+  const std::string sentinel_name_;
   // While there is no leader, clients see the previous one as failed, as in Redis.
   mutable std::atomic<raft::NodeId> last_leader_{raft::kNoNode};
   ClientAddress last_address_;  // of the last leader; used only by Maintain

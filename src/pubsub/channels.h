@@ -18,7 +18,7 @@
 #include "base/function_ref.h"
 #include "base/hash.h"
 #include "base/mutex.h"
-#include "commands/views/pubsub_view.h"
+#include "commands/core/pubsub_view.h"
 #include "connection/client_registry.h"
 #include "connection/push_queue.h"
 #include "pubsub/monitors.h"

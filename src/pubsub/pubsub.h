@@ -22,7 +22,7 @@
 #include "base/clock.h"
 #include "base/hash.h"
 #include "base/mutex.h"
-#include "commands/views/pubsub_view.h"
+#include "commands/core/pubsub_view.h"
 #include "pubsub/channels.h"
 #include "raft/core/types.h"
 #include "raft/snapshot/transfer.h"

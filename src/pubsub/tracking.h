@@ -23,7 +23,7 @@
 #include "base/hash.h"
 #include "base/mutex.h"
 #include "commands/core/command.h"
-#include "commands/views/tracking_view.h"
+#include "commands/core/tracking_view.h"
 #include "connection/client_registry.h"
 #include "connection/push_queue.h"
 #include "keyspace/change.h"

@@ -3,7 +3,7 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
-#include "commands/views/replica_view.h"
+#include "commands/core/replica_view.h"
 #include "datadir/snapshot_keeper.h"
 #include "raft/node/node.h"
 

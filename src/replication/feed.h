@@ -20,9 +20,9 @@
 #include <vector>
 
 #include "base/mutex.h"
+#include "commands/core/info_stats.h"
+#include "commands/core/replica_view.h"
 #include "commands/types/effects.h"
-#include "commands/views/info_stats.h"
-#include "commands/views/replica_view.h"
 #include "connection/client_registry.h"
 #include "connection/client_settings.h"
 #include "connection/push_queue.h"

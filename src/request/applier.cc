@@ -7,7 +7,6 @@
 #include "base/fields.h"
 #include "base/log.h"
 #include "base/trace.h"
-#include "commands/admin/settings.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/handler_call.h"
@@ -26,6 +25,7 @@
 #include "request/request_path.h"
 #include "request/session_state.h"
 #include "request/thread_state.h"
+#include "shard/log/shared_state.h"
 
 namespace kiwi::request {
 

@@ -21,7 +21,6 @@
 #include <string>
 #include <string_view>
 
-#include "commands/admin/bans.h"
 #include "commands/core/command.h"
 #include "commands/core/deferred_reply.h"
 #include "keyspace/checkpoint.h"
@@ -31,6 +30,7 @@
 #include "raft/node/forwarding.h"
 #include "raft/node/state_machine.h"
 #include "request/apply_watch.h"
+#include "request/bans.h"
 
 namespace kiwi::datadir {
 class SnapshotKeeper;

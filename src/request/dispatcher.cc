@@ -195,9 +195,9 @@ Affinity Dispatcher::AffinityOf(const Batch& batch) const {
   return inline_execution() && !batch.needs_worker() ? Affinity::kAny : Affinity::kWorkerOnly;
 }
 
-void Dispatcher::Pause(commands::PauseMode mode, int64_t until_ms) {
+void Dispatcher::Pause(PauseMode mode, int64_t until_ms) {
   // As in Redis, another CLIENT PAUSE can only make the pause stricter or longer.
-  pause_all_ = pause_all_ || mode == commands::PauseMode::kAll;
+  pause_all_ = pause_all_ || mode == PauseMode::kAll;
   pause_until_ms_ = std::max(pause_until_ms_.load(), until_ms);
 }
 

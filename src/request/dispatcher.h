@@ -11,7 +11,6 @@
 #include <string_view>
 #include <unordered_map>
 
-#include "commands/views/clients_view.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/prefetch.h"
 #include "net/loop.h"
@@ -20,6 +19,9 @@
 #include "runtime/priority_channel.h"
 
 namespace kiwi::request {
+
+// The commands that CLIENT PAUSE holds back.
+enum class PauseMode : uint8_t { kWrites, kAll };
 
 class Batch;
 struct Request;
@@ -243,7 +245,7 @@ class Dispatcher {
   // --- CLIENT PAUSE ---
   // Holds back all requests, or only those that write, until Unpause or the monotonic time
   // `until_ms`.
-  void Pause(commands::PauseMode mode, int64_t until_ms);
+  void Pause(PauseMode mode, int64_t until_ms);
   void Unpause();
   // Ends a pause whose time is over. Call this several times a second.
   void EndPauseInTime(int64_t now_ms);
@@ -251,9 +253,7 @@ class Dispatcher {
   bool paused() const { return pause_until_ms_.load(std::memory_order_relaxed) != 0; }
   // The end and the mode of the current pause, if there is one.
   int64_t pause_until_ms() const { return pause_until_ms_; }
-  commands::PauseMode pause_mode() const {
-    return pause_all_ ? commands::PauseMode::kAll : commands::PauseMode::kWrites;
-  }
+  PauseMode pause_mode() const { return pause_all_ ? PauseMode::kAll : PauseMode::kWrites; }
   // Returns true if the batch's next request must wait for the end of a pause. The caller owns the
   // batch.
   bool Holds(const Batch& batch) const;

@@ -14,7 +14,6 @@
 #include "acl/users.h"
 #include "base/log.h"
 #include "base/random.h"
-#include "commands/cluster/shared_state.h"
 #include "datadir/small_file.h"
 #include "datadir/state_store.h"
 #include "identity/admission.h"
@@ -24,6 +23,7 @@
 #include "raft/node/entry_codec.h"
 #include "raft/storage/segment_log.h"
 #include "request/applier.h"
+#include "shard/log/shared_state.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
 

@@ -5,10 +5,10 @@
 
 #include "base/mutex.h"
 #include "base/numbers.h"
-#include "commands/cluster/shared_state.h"
 #include "protocol/reply_check.h"
 #include "request/errors.h"
 #include "request/thread_state.h"
+#include "shard/log/shared_state.h"
 
 namespace kiwi::request {
 

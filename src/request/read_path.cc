@@ -3,12 +3,15 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/mutex.h"
 #include "base/random.h"
 #include "base/thresholds.h"
 #include "commands/core/handler_call.h"
 #include "commands/scripting/function.h"
+#include "raft/node/read_queue.h"
 #include "request/command_kind.h"
 #include "request/dispatcher.h"
+#include "request/internal_write.h"
 #include "request/thread_state.h"
 
 namespace kiwi::request {
@@ -255,7 +258,7 @@ void ReadPath::Report(const Lookups& lookups) {
 bool ReadPath::WriteDeferred(commands::DeferredReply& deferred, std::string* replies,
                              size_t bytes_max) {
   if (!deferred.pending()) return true;
-  server_->debug->BeforeDeferredReply();
+  server_->before_deferred_reply();
   return deferred.Run(replies, bytes_max);
 }
 
@@ -296,6 +299,71 @@ Step ReadPath::ExpireFirst(Batch& batch, Request& request, const keyspace::DueKe
     removals.push_back({.db = expired.db, .key = expired.key});
   }
   return batch.RemoveFirst(std::move(removals));
+}
+
+// --- KeyspaceAccess ---
+
+namespace {
+
+// Lets a worker wait for the point at which a linearizable read could run.
+class ReadBarrier final : private raft::ReadWaiter {
+ public:
+  // Returns false if the node refuses the read. Call this once.
+  bool Pass(raft::Node& node) {
+    node.AwaitRead(this);
+    for (;;) {
+      {
+        MutexLock lock(mu_);
+        if (!answered_) changed_.WaitFor(mu_, std::chrono::milliseconds(1));
+        if (answered_) return ready_;
+      }
+      node.ApplyCommitted(MayBlock::kYes);  // This may be the only worker.
+    }
+  }
+
+ private:
+  void ReadReady(raft::ReadProof /*proof*/) override { Answer(/*ready=*/true); }
+  void ReadRefused() override { Answer(/*ready=*/false); }
+  void Answer(bool ready) {
+    MutexLock lock(mu_);
+    answered_ = true;
+    ready_ = ready;
+    changed_.NotifyAll();
+  }
+
+  Mutex mu_;
+  CondVar changed_;
+  bool answered_ KIWI_GUARDED_BY(mu_) = false;
+  bool ready_ KIWI_GUARDED_BY(mu_) = false;
+};
+
+}  // namespace
+
+void KeyspaceAccess::Read(int db, keyspace::StripeSet stripes,
+                          FunctionRef<void(keyspace::Db&)> read) {
+  // This read proposes no deletions. The replicated clock decides which keys have expired.
+  keyspace::DueKeys due(&node_.running_clock());
+  const auto read_now = [&] {
+    keyspace::Db view(keyspace_, db, reads_.Now(&due));
+    read(view);
+  };
+  if (HoldsStripes()) return read_now();
+  const keyspace::StripeLock lock(keyspace_, stripes, keyspace::LockMode::kShared);
+  read_now();
+}
+
+std::string KeyspaceAccess::Write(int db, std::span<const std::string_view> args) {
+  if (HoldsStripes()) return {};
+  return ToResp(ExecuteInternalWrite(node_, db, {args.begin(), args.end()}));
+}
+
+Status KeyspaceAccess::CatchUp() {
+  // A transaction cannot wait. It was admitted as a read or a write, which has ordered it already.
+  if (ThreadMayBlock() == MayBlock::kNo) return {};
+  if (node_.ReadAllowed() || ReadBarrier().Pass(node_)) return {};
+  return {StatusCode::kBusy,
+          "this node may lack acknowledged writes, because it reaches no leader or lags too far "
+          "behind. Use another node, or accept the loss with kiwi-ctl backup --stale"};
 }
 
 }  // namespace kiwi::request

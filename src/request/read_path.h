@@ -7,7 +7,7 @@
 #include <string>
 #include <vector>
 
-#include "commands/views/server_view.h"
+#include "commands/core/server_view.h"
 #include "keyspace/due_keys.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/slot_states.h"
@@ -102,6 +102,24 @@ class ReadPath {
   CommandRecorder* const recorder_;
   std::atomic<uint32_t> access_s_{0};
   std::atomic<bool> expired_left_{false};
+};
+
+// Implements commands::KeyspaceView. The class is thread-safe.
+class KeyspaceAccess final : public commands::KeyspaceView {
+ public:
+  // The collaborators must outlive every call.
+  KeyspaceAccess(keyspace::Keyspace* keyspace, raft::Node* node, const ReadPath* reads)
+      : keyspace_(*keyspace), node_(*node), reads_(*reads) {}
+
+  void Read(int db, keyspace::StripeSet stripes, FunctionRef<void(keyspace::Db&)> read) override;
+  std::string Write(int db, std::span<const std::string_view> args) override;
+  Status CatchUp() override;
+  uint64_t AppliedIndex() override { return node_.applied_index(); }
+
+ private:
+  keyspace::Keyspace& keyspace_;
+  raft::Node& node_;
+  const ReadPath& reads_;
 };
 
 }  // namespace kiwi::request

@@ -58,6 +58,7 @@ struct RequestPath {
         admission(&node, &authorizer, &gate, &keyspace.slots(),
                   in.cluster_enabled ? &redirect : nullptr, &breaker, &memory, &recorder),
         reads(&keyspace, &node, in.server, &dispatcher, in.events, &recorder),
+        access(&keyspace, &node, &reads),
         scripts(&keyspace, &pubsub, &admission, &memory, &reads, &recorder),
         transactions(&keyspace, &node, &admission, &memory, &reads, &scripts, &recorder,
                      in.settings_write_of),
@@ -82,6 +83,7 @@ struct RequestPath {
   Authorizer authorizer;
   Admission admission;
   ReadPath reads;
+  KeyspaceAccess access;
   ScriptRunner scripts;
   TransactionRunner transactions;
   ReplicaWaits replica_waits;

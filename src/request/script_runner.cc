@@ -6,10 +6,10 @@
 #include <vector>
 
 #include "base/thresholds.h"
+#include "commands/core/pubsub_view.h"
 #include "commands/core/renames.h"
 #include "commands/scripting/receiver_counts.h"
 #include "commands/scripting/script_host.h"
-#include "commands/session/pubsub.h"
 #include "request/errors.h"
 #include "request/thread_state.h"
 #include "script/function.h"

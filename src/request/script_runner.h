@@ -6,8 +6,8 @@
 #include <string_view>
 #include <vector>
 
+#include "commands/core/pubsub_view.h"
 #include "commands/scripting/script_call.h"
-#include "commands/views/pubsub_view.h"
 #include "keyspace/keyspace.h"
 #include "request/admission.h"
 #include "request/batch.h"

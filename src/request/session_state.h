@@ -17,7 +17,7 @@
 #include "base/status.h"
 #include "base/strangers.h"
 #include "base/trace.h"
-#include "commands/views/session_view.h"
+#include "commands/core/session_view.h"
 #include "connection/client_registry.h"
 #include "connection/client_settings.h"
 #include "connection/push_queue.h"

@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/hash.h"
-#include "commands/views/diagnostics_view.h"
+#include "commands/core/diagnostics_view.h"
 
 namespace kiwi::request {
 

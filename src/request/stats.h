@@ -16,8 +16,8 @@
 #include <vector>
 
 #include "base/mutex.h"
-#include "commands/views/diagnostics_view.h"
-#include "commands/views/info_stats.h"
+#include "commands/core/diagnostics_view.h"
+#include "commands/core/info_stats.h"
 #include "metrics/histogram.h"
 #include "metrics/thread_blocks.h"
 #include "request/slot_counters.h"

@@ -17,28 +17,26 @@ net::LoopOptions Named(net::LoopOptions options, std::string name) {
 
 std::unique_ptr<membership::Cluster> MakeCluster(const ServerOptions& options,
                                                  request::Engine& engine,
-                                                 membership::HealthCheck* health,
+                                                 membership::Services* services,
                                                  pubsub::Pubsub* pubsub, Clock* clock) {
   if (!options.cluster) return nullptr;
   membership::ClusterOptions cluster = *options.cluster;
   cluster.transport.tls = options.tls.get();
   cluster.remembered = engine.remembered_membership();
   return std::make_unique<membership::Cluster>(cluster, &engine.node(), &engine.log(),
-                                               &engine.applier(), health, pubsub, clock);
+                                               &engine.applier(), &services->health, pubsub, clock);
 }
 
 }  // namespace
 
 Components::Components(ServerOptions server_options, std::unique_ptr<request::Engine> open_engine,
-                       Clock* node_clock, commands::ServerView* view)
+                       config::Config* config, Clock* node_clock, ProcessHooks process)
     : options(std::move(server_options)),
       clock(node_clock),
-      server_view(view),
+      hooks(std::move(process)),
       engine(std::move(open_engine)),
-      cluster(MakeCluster(options, *engine, &health, &pubsub, clock)),
-      backup_fetches(engine.get(), clock),
-      archive(engine.get(), clock),
-      roster(&engine->node(), options.client_address, options.cluster_enabled, clock),
+      cluster(MakeCluster(options, *engine, &membership, &pubsub, clock)),
+      backups(engine.get(), clock, options.backup_dir),
       settings(engine.get(), options.settings),
       audit(options.audit, clock),
       cluster_users(engine.get(), &users),
@@ -51,7 +49,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       path({.keyspace = &engine->keyspace(),
             .node = &engine->node(),
             .clock = clock,
-            .server = view,
+            .server = &view,
             .users = &users,
             .audit = &audit,
             .pubsub = &pubsub,
@@ -77,8 +75,8 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       dispatcher(&channel, &breaker, &loops),
       client_settings(options.debug_access),
       sentinel(options.ports[PortKind::kSentinel], options.ports[PortKind::kSentinelTls],
-               options.sentinel_password, &audit, [view] { return view->cluster->Describe(); }),
-      acceptor(&registry, &backup_fetches, &sentinel, options.tls.get(), clock,
+               options.sentinel_password, &audit, [this] { return membership.roster.Describe(); }),
+      acceptor(&registry, &backups.fetches, &sentinel, options.tls.get(), clock,
                {.path = &path,
                 .settings = &client_settings,
                 .users = &users,
@@ -95,41 +93,47 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       loops(Named(options.loop, "kiwi-net"), [this](net::Loop& loop) { loop_driver.SetUp(loop); }),
       autoscaler(options.autoscaler),
       data_files(&engine->node(), &engine->snapshots()),
-      health(local_node()),
-      identity(local_node(), options.engine.self, options.peers, &audit),
+      membership({.local = local_node(),
+                  .path = &path,
+                  .clients = &registry,
+                  .channel = &channel,
+                  .audit = &audit,
+                  .sentinel = &sentinel,
+                  .feed = &feed,
+                  .self = options.engine.self,
+                  .peers = options.peers,
+                  .client_address = options.client_address,
+                  .cluster_enabled = options.cluster_enabled,
+                  .sentinel_name = options.sentinel_master_name,
+                  .request_restart = hooks.request_restart}),
       span_exporter(options.tracing, &Spans()),
       metrics(options.metrics, this, clock),
       apply_dispatcher(&engine->node(), &dispatcher, &loops, &channel),
-      cluster_watch(&roster, &dispatcher, &path.admission, &pubsub, &sentinel, &feed, &identity,
-                    local_node(), options.sentinel_master_name),
-      isolation_watch(&engine->node(), &registry, &breaker, clock),
-      divergence_watch(local_node(), &path.admission, &registry, &channel),
-      key_watch(engine.get()),
+      debug(local_node()),
       reclaimer(engine.get(), &path.reads, &path.memory.evictor(), &channel,
                 [this] {
                   return dispatcher.draining() || dispatcher.paused() || cron.housekeeping_paused();
                 }),
       defragmenter(engine.get(), &channel, clock),
       client_evictor(&registry, &client_settings, &path.memory, &stats),
-      cron(engine.get(), &path.reads, &path.memory, &dispatcher, clock, &channel,
-           {.stall_watch = &stall_watch,
-            .cluster_watch = &cluster_watch,
-            .isolation_watch = &isolation_watch,
-            .divergence_watch = &divergence_watch,
-            .settings = &settings,
-            .cluster_users = &cluster_users,
-            .backup_fetches = &backup_fetches,
-            .pubsub = &pubsub,
-            .feed = &feed,
-            .stats = &stats,
-            .memory_peak = &memory_peak,
-            .tracking = &tracking,
-            .client_evictor = &client_evictor,
-            .admission = &path.admission,
-            .blocked = &path.blocked,
-            .slot_waits = &path.slot_waits,
-            .reclaimer = &reclaimer,
-            .defragmenter = &defragmenter}) {
+      cron(this) {
+  view = {.clock = clock,
+          .cluster_enabled = options.cluster_enabled,
+          .config = config,
+          .tls = options.tls.get(),
+          .users = &users,
+          .audit = &audit,
+          .clients = &registry,
+          .data_files = &data_files,
+          .path = &path,
+          .membership = &membership,
+          .backups = &backups,
+          .faults = hooks.faults,
+          .components = this,
+          .keyspace = &path.access,
+          .pubsub = &pubsub,
+          .describe_cluster = [this] { return membership.roster.Describe(); },
+          .before_deferred_reply = [this] { debug.BeforeDeferredReply(); }};
   if (cluster) pubsub.SetWire(&cluster->router());
   pubsub.SetFeed(&feed);
   pubsub.channels().FollowSlots(&engine->keyspace().slots());

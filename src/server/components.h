@@ -4,14 +4,15 @@
 #include <cstdint>
 #include <memory>
 
-#include "commands/views/server_view.h"
+#include "backup/backup.h"
+#include "commands/core/server_view.h"
 #include "connection/client_registry.h"
 #include "connection/client_settings.h"
 #include "membership/cluster.h"
-#include "membership/health_check.h"
-#include "membership/identity_service.h"
-#include "membership/local_node.h"
-#include "membership/roster.h"
+#include "membership/services.h"
+#include "memory/client_evictor.h"
+#include "memory/defragmenter.h"
+#include "memory/reclaimer.h"
 #include "net/loop_pool.h"
 #include "pubsub/keyspace_events.h"
 #include "pubsub/monitors.h"
@@ -26,30 +27,34 @@
 #include "request/stats.h"
 #include "runtime/priority_channel.h"
 #include "runtime/worker_pool.h"
+#include "sentinel/service.h"
 #include "server/acceptor.h"
-#include "server/admin/archive_service.h"
-#include "server/admin/backup_fetches.h"
-#include "server/apply_dispatcher.h"
-#include "server/cron/cron.h"
-#include "server/cron/divergence_watch.h"
-#include "server/cron/isolation_watch.h"
-#include "server/cron/key_watch.h"
+#include "server/cron.h"
+#include "server/debug.h"
+#include "server/faults.h"
 #include "server/loop_driver.h"
 #include "server/options.h"
 #include "server/pool_autoscaler.h"
-#include "server/sentinel/sentinel_service.h"
 #include "server/settings/cluster_settings.h"
 #include "server/settings/cluster_users.h"
 #include "server/stats/command_log.h"
 #include "server/stats/key_counter.h"
 #include "server/stats/latency.h"
+#include "server/stats/memory_peak.h"
 #include "server/stats/metrics_service.h"
 #include "server/stats/slow_call_recorder.h"
 #include "server/stats/stall_watch.h"
 
 namespace kiwi::server {
 
-class Sharding;
+// Connects a server to its process. Any thread may call the functions, so they must not block.
+struct ProcessHooks {
+  std::function<void()> request_shutdown;
+  std::function<void()> request_restart;
+  // Start calls it once the data are loaded, before it binds the metrics port. It may wait.
+  std::function<void()> loaded = [] {};
+  Faults* faults = nullptr;  // It is null unless fault injection is enabled.
+};
 
 // Only code that spans all components takes this struct: the settings, INFO and the metrics. Every
 // other class gets just its own collaborators.
@@ -57,22 +62,20 @@ class Sharding;
 // The members are constructed from top to bottom. A constructor may store a pointer to a later
 // member but must not use it. All threads must have stopped before the struct is destroyed.
 struct Components {
-  // The clock and the view must outlive the struct. The view may be filled in until the start.
+  // `config`, the clock and `process.faults` must outlive the struct.
   Components(ServerOptions server_options, std::unique_ptr<request::Engine> open_engine,
-             Clock* node_clock, commands::ServerView* view);
+             config::Config* config, Clock* node_clock, ProcessHooks process);
 
   membership::LocalNode local_node();
 
   const ServerOptions options;
   Clock* const clock;
-  const commands::ServerView* const server_view;
+  const ProcessHooks hooks;
+  commands::ServerView view;  // Complete before the start.
   const std::unique_ptr<request::Engine> engine;
   const std::unique_ptr<membership::Cluster> cluster;  // It is null without a raft.port.
-  Sharding* sharding = nullptr;  // It is set before the start if the node can be part of a shard.
   request::ClientGate client_gate;
-  BackupFetches backup_fetches;
-  ArchiveService archive;
-  membership::Roster roster;
+  backup::Backups backups;
   ClusterSettings settings;
   acl::AclUsers users;
   acl::AuditLog audit;
@@ -101,25 +104,21 @@ struct Components {
   request::Breaker breaker;
   request::Dispatcher dispatcher;
   connection::ClientSettings client_settings;
-  SentinelService sentinel;
+  sentinel::SentinelService sentinel;
   Acceptor acceptor;
   LoopDriver loop_driver;
   net::LoopPool loops;
   PoolAutoscaler autoscaler;
   replication::DataFileMaker data_files;
-  membership::HealthCheck health;
-  membership::IdentityService identity;
+  membership::Services membership;
   metrics::OtlpExporter span_exporter;
   MetricsService metrics;
   ApplyDispatcher apply_dispatcher;
 
-  ClusterWatch cluster_watch;
-  IsolationWatch isolation_watch;
-  DivergenceWatch divergence_watch;
-  KeyWatch key_watch;
-  Reclaimer reclaimer;
-  Defragmenter defragmenter;
-  ClientEvictor client_evictor;
+  DebugPauses debug;
+  memory::Reclaimer reclaimer;
+  memory::Defragmenter defragmenter;
+  memory::ClientEvictor client_evictor;
   Cron cron;
 };
 

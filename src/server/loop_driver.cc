@@ -8,7 +8,6 @@
 #include "request/thread_state.h"
 
 namespace kiwi::server {
-
 namespace {
 
 // A loop polls its sockets again after this many tasks or this much time. One task may hold a
@@ -55,6 +54,29 @@ bool LoopDriver::Drain(net::Loop& loop) {
   const bool work_left = channel_->total_depth() > channel_->worker_only_depth();
   if (task != nullptr && work_left) channel_->WakeWorkers(1);  // The loop is falling behind.
   return work_left;
+}
+
+ApplyDispatcher::ApplyDispatcher(raft::Node* node, request::Dispatcher* dispatcher,
+                                 net::LoopPool* loops, runtime::PriorityChannel* channel)
+    : node_(node),
+      dispatcher_(dispatcher),
+      loops_(loops),
+      inline_task_(channel, runtime::Priority::kCritical, runtime::Affinity::kAny,
+                   [this](runtime::UniqueTask& task) { Apply(task); }),
+      worker_task_(channel, runtime::Priority::kCritical, runtime::Affinity::kWorkerOnly,
+                   [this](runtime::UniqueTask& task) { Apply(task); }) {}
+
+void ApplyDispatcher::Schedule(bool fast) {
+  if (fast && dispatcher_->inline_execution()) {
+    if (inline_task_.Schedule()) loops_->WakeOne();
+  } else {
+    worker_task_.Schedule();
+  }
+}
+
+void ApplyDispatcher::Apply(runtime::UniqueTask& task) {
+  task.Rearm();
+  node_->ApplyCommitted(request::ThreadMayBlock());
 }
 
 }  // namespace kiwi::server

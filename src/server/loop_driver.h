@@ -1,17 +1,20 @@
-// Gives each net loop its state and timers, and executes queued tasks inline on it.
+// Runs the request path on the net loops, and chooses the thread that applies committed entries.
 #pragma once
 
 #include "base/clock.h"
 #include "net/loop.h"
+#include "net/loop_pool.h"
 #include "pubsub/pubsub.h"
+#include "raft/node/node.h"
 #include "request/breaker.h"
 #include "request/dispatcher.h"
 #include "request/engine.h"
 #include "runtime/priority_channel.h"
+#include "runtime/unique_task.h"
 
 namespace kiwi::server {
 
-// The class is thread-safe.
+// Gives each net loop its state and timers, and executes queued tasks inline on it. The class is thread-safe.
 class LoopDriver {
  public:
   // The collaborators must outlive every call.
@@ -33,6 +36,27 @@ class LoopDriver {
   request::Breaker* const breaker_;
   pubsub::Pubsub* const pubsub_;
   Clock* const clock_;
+};
+
+// The class is thread-safe.
+class ApplyDispatcher {
+ public:
+  // The collaborators must outlive every call.
+  ApplyDispatcher(raft::Node* node, request::Dispatcher* dispatcher, net::LoopPool* loops,
+                  runtime::PriorityChannel* channel);
+
+  // Queues an apply. A net loop may run it if it is `fast` and inline execution is on. Otherwise
+  // only a worker may.
+  void Schedule(bool fast);
+
+ private:
+  void Apply(runtime::UniqueTask& task);
+
+  raft::Node* const node_;
+  request::Dispatcher* const dispatcher_;
+  net::LoopPool* const loops_;
+  runtime::UniqueTask inline_task_;
+  runtime::UniqueTask worker_task_;
 };
 
 }  // namespace kiwi::server

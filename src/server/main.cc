@@ -9,11 +9,13 @@
 #include <csignal>
 #include <cstdio>
 #include <functional>
+#include <set>
 #include <span>
 #include <string>
 #include <utility>
 #include <vector>
 
+#include "backup/backup.h"
 #include "base/build.h"
 #include "base/log.h"
 #include "base/process.h"
@@ -22,12 +24,11 @@
 #include "config/command_line.h"
 #include "config/config.h"
 #include "config/secrets.h"
+#include "datadir/data_label.h"
 #include "fault/poison.h"
 #include "script/interpreter.h"
-#include "server/admin/backup.h"
-#include "server/admin/fault_admin.h"
 #include "server/descriptors.h"
-#include "server/redis_files.h"
+#include "server/faults.h"
 #include "server/server.h"
 #include "server/service.h"
 #include "server/settings/announced_address.h"
@@ -36,6 +37,7 @@
 #include "server/settings/settings_cluster.h"
 #include "server/settings/settings_tls.h"
 #include "server/stats/loading_endpoint.h"
+#include "storage/fs/filesystem.h"
 
 // Read by jemalloc at start: free pages go back to the system after a second, by a thread of its
 // own, so that what a checkpoint used for a moment does not stay. All threads share one arena:
@@ -123,6 +125,30 @@ Result<membership::NextStart> ReadNextStart(const config::CommandLine& line,
   return membership::NextStart{options.peers, options.engine.keys};
 }
 
+// Before a first start, logs a warning for each RDB file or AOF in the data directory or in the
+// working directory, which is where Redis keeps them by default. Kiwi does not load such files.
+void WarnOfRedisFiles(const config::Config& config) {
+  const std::string dir = *config.Find("dir");
+  if (storage::Exists(dir + "/" + datadir::kDataLabelFileName)) return;
+  const std::set<std::string> names = {*config.Find("dbfilename"), *config.Find("appenddirname"),
+                                       *config.Find("appendfilename")};
+  std::set<std::string> found;
+  for (const std::string& folder : {dir, std::string(".")}) {
+    for (const std::string& name : storage::NamesIn(folder)) {
+      if (names.contains(name) || name == "appendonlydir" || name.ends_with(".rdb") ||
+          name.ends_with(".aof")) {
+        found.insert(storage::AbsolutePath(folder + "/" + name));
+      }
+    }
+  }
+  for (const std::string& path : found) {
+    KIWI_LOG(kWarn,
+             "starting without the data of Redis or Valkey that lie here; load them with "
+             "`kiwi-ctl import FILE` file=\"{}\"",
+             path);
+  }
+}
+
 int CheckConfig(const config::CommandLine& line) {
   const Result<std::unique_ptr<config::Config>> config = config::Config::Load(line);
   if (!config.ok()) return Fail(config.status());
@@ -135,10 +161,10 @@ int CheckConfig(const config::CommandLine& line) {
 
 Status MaybeRestore(const config::CommandLine& line, const ServerOptions& options, Clock* clock) {
   if (line.restore_from.empty()) return {};
-  KIWI_ASSIGN_OR_RETURN(const archive::Target until,
-                        archive::ParseTarget(line.until_index, line.until_time));
-  return StageClone(options.engine, {line.restore_from, until, line.keep_ttl},
-                    options.peers.sets_users ? &options.users : nullptr, clock);
+  KIWI_ASSIGN_OR_RETURN(const backup::Target until,
+                        backup::ParseTarget(line.until_index, line.until_time));
+  return backup::StageClone(options.engine, {line.restore_from, until, line.keep_ttl},
+                            options.peers.sets_users ? &options.users : nullptr, clock);
 }
 
 // Replaces the process by a new run of this program. Nothing of the old run is left, save the blocked signals, which
@@ -188,10 +214,10 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   if (const Status s = script::ReserveApplyInterpreter(); !s.ok()) return Fail(s);
   LoadingEndpoint loading;
   if (const Status s = loading.Start(config, options); !s.ok()) return Fail(s);
-  std::unique_ptr<FaultAdmin> faults;
+  std::unique_ptr<Faults> faults;
   if (config.Get<"fault.enabled">()) {
-    faults = std::make_unique<FaultAdmin>(&SystemClock(),
-                                          MakeFaultOptions(config, options.engine.node.core.id));
+    faults = std::make_unique<Faults>(&SystemClock(),
+                                      MakeFaultOptions(config, options.engine.node.core.id));
     options.engine.fault_fs = faults->fault_fs();
     if (options.cluster) options.cluster->transport.faults = &faults->links();
   }
@@ -214,7 +240,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
                  .loaded = [&loading] { loading.Stop(); },
                  .faults = faults.get()});
   Components& parts = server.parts();
-  parts.identity.SetNextStart(
+  parts.membership.identity.SetNextStart(
       [&] { return ReadNextStart(line, config, parts.engine->remembered_membership()); });
   BindSettings(&config, &server);
   if (const Status s = server.Start(); !s.ok()) return Fail(s);

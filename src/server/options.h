@@ -16,7 +16,7 @@
 #include "request/breaker.h"
 #include "request/engine.h"
 #include "runtime/priority_channel.h"
-#include "server/client_ports.h"
+#include "server/acceptor.h"
 #include "server/pool_autoscaler.h"
 #include "server/stats/metrics_service.h"
 #include "tls/store.h"

@@ -7,8 +7,9 @@
 
 #include "base/log.h"
 #include "net/listener.h"
-#include "server/sharding.h"
-#include "shard/node/bus.h"
+#include "server/settings/settings_users.h"
+#include "sharding/node/bus.h"
+#include "sharding/sharding.h"
 
 namespace kiwi::server {
 namespace {
@@ -26,7 +27,7 @@ bool AcceptsClients(Components& parts, int64_t started_ns) {
   const bool awaits_check_in =
       !parts.client_gate.checked_in() && parts.client_gate.state() == identity::State::kWaiting &&
       parts.clock->MonotonicNs() - started_ns < kCheckInPatienceNs && HasOtherVoters(parts);
-  return !awaits_check_in && !parts.identity.ExpectsRestart();
+  return !awaits_check_in && !parts.membership.identity.ExpectsRestart();
 }
 
 // Cluster clients learn of a handover only by MOVED, and fail the commands that a closed connection leaves unanswered.
@@ -47,41 +48,27 @@ void AwaitQuiet(Components& parts, int64_t deadline_ns) {
 
 Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> engine,
                config::Config* config, Clock* clock, const ProcessHooks& hooks)
-    : parts_(options, std::move(engine), clock, &view_),
-      config_(config, parts_.engine.get(), &parts_.users, &parts_.cluster_users),
-      clients_(&parts_.registry, &parts_.path.blocked, &parts_.dispatcher, clock),
-      persistence_(parts_.engine.get(), &parts_.backup_fetches, &parts_.archive, &parts_.data_files,
-                   options.backup_dir, hooks.request_shutdown),
-      keyspace_(parts_.engine.get(), &parts_.path.reads),
-      cluster_(&parts_.roster, parts_.local_node(), options.cluster_enabled,
-               options.sentinel_master_name),
-      info_(&parts_, config, &cluster_, &clients_, &keyspace_),
-      diagnostics_(&info_, &parts_.stats, &parts_.command_logs, &parts_.latency),
-      membership_(parts_.local_node(), &parts_.health, &parts_.identity, hooks.request_restart),
-      debug_(parts_.local_node(), &keyspace_, &parts_.cron, &parts_.reclaimer),
-      hooks_(hooks) {
-  view_ = {.clock = clock,
-           .users = &parts_.users,
-           .audit = &parts_.audit,
-           .config = &config_,
-           .clients = &clients_,
-           .diagnostics = &diagnostics_,
-           .persistence = &persistence_,
-           .keyspace = &keyspace_,
-           .cluster = &cluster_,
-           .membership = &membership_,
-           .divergence = &parts_.divergence_watch,
-           .pubsub = &parts_.pubsub,
-           .debug = &debug_,
-           .tls = parts_.options.tls.get(),
-           .faults = hooks.faults};
+    : parts_(options, std::move(engine), config, clock, hooks),
+      info_(&parts_, config),
+      diagnostics_(&info_, &parts_.stats, &parts_.command_logs, &parts_.latency) {
+  parts_.view.diagnostics = &diagnostics_;
+  parts_.view.load_users = [this, config]() -> Status {
+    KIWI_RETURN_IF_ERROR(LoadAclFile(*config, parts_.users, *parts_.engine));
+    parts_.cluster_users.NoteFilesInForce(config->Get<"requirepass">());
+    return {};
+  };
+  parts_.view.save_users = [this, config]() -> Status {
+    KIWI_RETURN_IF_ERROR(SaveAclFile(config->Get<"aclfile">(), parts_.users));
+    parts_.cluster_users.NoteFilesInForce(config->Get<"requirepass">());
+    return {};
+  };
   if (options.cluster_enabled && parts_.cluster) {
-    sharding_ = std::make_unique<Sharding>(&parts_, config, &view_);
+    sharding_ = std::make_unique<shard::Sharding>(parts_.local_node(), &parts_.view);
   } else if (parts_.cluster) {
     no_sharding_ = std::make_unique<shard::RefusingBus>(
         &parts_.cluster->transport().calls(), [this](const shard::Group& caller) {
           if (caller.cluster_id == parts_.engine->node().membership().cluster_id)
-            parts_.cluster_watch.RefuseAsShard();
+            parts_.membership.cluster_watch.RefuseAsShard();
         });
   }
   parts_.cluster_users.Configure(
@@ -158,17 +145,17 @@ Status Server::StartComponents() {
     return {StatusCode::kInvalidArgument,
             "the data directory belongs to a shard; set cluster-enabled yes and raft.port"};
   }
-  parts_.identity.Start(hooks_.request_restart);
+  parts_.membership.identity.Start(parts_.hooks.request_restart);
   if (parts_.cluster) KIWI_RETURN_IF_ERROR(parts_.cluster->Start());
   if (sharding_) KIWI_RETURN_IF_ERROR(sharding_->Start());
-  KIWI_RETURN_IF_ERROR(parts_.engine->StartScrubber(hooks_.request_restart));
-  KIWI_RETURN_IF_ERROR(parts_.key_watch.Start());
-  parts_.cluster_watch.UpdateGate();
-  parts_.divergence_watch.Tick();
-  parts_.cluster_watch.SetMinReplicas(parts_.options.min_replicas);
+  KIWI_RETURN_IF_ERROR(parts_.engine->StartScrubber(parts_.hooks.request_restart));
+  KIWI_RETURN_IF_ERROR(parts_.backups.key_watch.Start());
+  parts_.membership.cluster_watch.UpdateGate();
+  parts_.membership.divergence_watch.Tick();
+  parts_.membership.cluster_watch.SetMinReplicas(parts_.options.min_replicas);
   parts_.settings.ApplyFileIfAlone();
   parts_.cluster_users.ApplyFileIfAlone();
-  hooks_.loaded();
+  parts_.hooks.loaded();
   KIWI_RETURN_IF_ERROR(parts_.metrics.Start());  // Metrics are up before the first reply.
   KIWI_RETURN_IF_ERROR(parts_.loops.Start(pools.network.min));
   return parts_.autoscaler.Start({.loops = &parts_.loops,
@@ -193,7 +180,7 @@ void Server::Stop() {
   parts_.engine->snapshots().CancelStaging();
   parts_.metrics.Stop();
   parts_.autoscaler.Stop();
-  parts_.key_watch.Stop();
+  parts_.backups.key_watch.Stop();
   parts_.acceptor.Close();
   parts_.path.replica_waits.Stop();
   parts_.path.slot_waits.Stop();

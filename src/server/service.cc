@@ -18,7 +18,7 @@
 
 #include "base/log.h"
 #include "config/ini_file.h"
-#include "server/stats/allocator.h"
+#include "memory/usage.h"
 
 namespace kiwi::server {
 namespace {
@@ -85,7 +85,7 @@ Status Service::Detach() {
   parent_pipe_ = ends[1];
   setsid();
   setenv(kDetachedVariable, "yes", 1);
-  RestartAllocatorThreads();
+  memory::RestartAllocatorThreads();
   return {};
 }
 

@@ -4,8 +4,8 @@
 #include <string>
 #include <string_view>
 
-#include "archive/frame.h"
-#include "archive/manifest.h"
+#include "backup/frame.h"
+#include "backup/manifest.h"
 #include "base/coding.h"
 #include "base/hash.h"
 
@@ -14,27 +14,27 @@ namespace {
 namespace archive = kiwi::archive;
 
 void FuzzManifest(std::string_view bytes) {
-  const auto manifest = archive::DecodeManifest(bytes);
+  const auto manifest = backup::DecodeManifest(bytes);
   if (!manifest.ok()) return;
-  const auto again = archive::DecodeManifest(archive::EncodeManifest(*manifest));
+  const auto again = backup::DecodeManifest(backup::EncodeManifest(*manifest));
   if (!again.ok() || *again != *manifest) std::abort();
-  for (const archive::Gap& gap : manifest->Gaps()) {
+  for (const backup::Gap& gap : manifest->Gaps()) {
     if (gap.first > gap.last) std::abort();
   }
 }
 
 void FuzzFrame(std::string_view bytes) {
-  const archive::Keys keys = kiwi::storage::Keyring::Plain();
-  const auto frame = archive::ParseFrame(bytes);
+  const backup::Keys keys = kiwi::storage::Keyring::Plain();
+  const auto frame = backup::ParseFrame(bytes);
   if (!frame.ok()) return;
-  const auto entries = archive::DecodeEntries(*frame, keys);
+  const auto entries = backup::DecodeEntries(*frame, keys);
   if (!entries.ok()) return;
-  const archive::FrameHead& head = frame->head;
+  const backup::FrameHead& head = frame->head;
   if (entries->size() != head.last_index - head.previous_index) std::abort();
-  const std::string again = archive::EncodeFrame(head.generation, head.previous_term,
-                                                 head.previous_fingerprint, *entries, keys)
+  const std::string again = backup::EncodeFrame(head.generation, head.previous_term,
+                                                head.previous_fingerprint, *entries, keys)
                                 .value();
-  if (archive::ParseFrame(again).value().head != head) std::abort();
+  if (backup::ParseFrame(again).value().head != head) std::abort();
 }
 
 }  // namespace

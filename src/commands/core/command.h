@@ -157,8 +157,8 @@ struct KeySpec {
 
 using Args = std::span<const std::string_view>;  // args[0] is the command's name as it was sent
 
-class SessionView;  // commands/views/session_view.h: the connection, as far as commands may see it
-struct ServerView;  // commands/views/server_view.h: the server
+class SessionView;    // commands/core/session_view.h: the connection, as far as commands may see it
+struct ServerView;    // commands/core/server_view.h: the server
 class DeferredReply;  // commands/core/deferred_reply.h
 class Budget;         // commands/core/budget.h
 struct Cost;          // commands/core/budget.h

@@ -10,16 +10,20 @@
 #include <cstdint>
 #include <span>
 #include <string_view>
+#include <vector>
 
 #include "commands/core/command.h"
 
 namespace kiwi::commands {
 
-// The commands of one source file. KIWI_FAMILIES (table.cc) lists the functions that return them.
+// The commands of one source file.
 struct Family {
   Group group = Group::kGeneric;  // The default of its rows.
   std::span<const CommandSpec> specs;
 };
+
+// Returns the families of all folders. server/families.cc defines it.
+std::vector<Family> AllFamilies();
 
 constexpr CommandSpec Spec(std::string_view name, Handler handler, int arity, uint32_t flags,
                            const KeyArgs& keys, const CommandDocs& docs,

@@ -12,80 +12,7 @@
 
 namespace kiwi::commands {
 
-// Each family has one row: ROW(Name) stands for NameCommands(), which a file of its own defines. COMMAND LIST
-// answers in this order.
-#define KIWI_FAMILIES(ROW) \
-  ROW(String)              \
-  ROW(Hash)                \
-  ROW(List)                \
-  ROW(Set)                 \
-  ROW(Zset)                \
-  ROW(ZsetAlgebra)         \
-  ROW(Geo)                 \
-  ROW(Sort)                \
-  ROW(Stream)              \
-  ROW(StreamRead)          \
-  ROW(StreamGroup)         \
-  ROW(StreamRemoval)       \
-  ROW(Bitmap)              \
-  ROW(Hyperloglog)         \
-  ROW(Generic)             \
-  ROW(Expire)              \
-  ROW(Scan)                \
-  ROW(Object)              \
-  ROW(Dump)                \
-  ROW(Connection)          \
-  ROW(Client)              \
-  ROW(Server)              \
-  ROW(KeyspaceAdmin)       \
-  ROW(Info)                \
-  ROW(Config)              \
-  ROW(Command)             \
-  ROW(Memory)              \
-  ROW(CommandLog)          \
-  ROW(Latency)             \
-  ROW(Debug)               \
-  ROW(Eval)                \
-  ROW(Script)              \
-  ROW(Function)            \
-  ROW(Transaction)         \
-  ROW(Raft)                \
-  ROW(Fault)               \
-  ROW(Setting)             \
-  ROW(Checksum)            \
-  ROW(Ban)                 \
-  ROW(Upload)              \
-  ROW(Once)                \
-  ROW(MigrationLog)        \
-  ROW(Cluster)             \
-  ROW(Shard)               \
-  ROW(Acl)                 \
-  ROW(AclWrite)            \
-  ROW(SharedState)         \
-  ROW(Sentinel)            \
-  ROW(Replication)         \
-  ROW(Sync)                \
-  ROW(Migrate)             \
-  ROW(Pubsub)
-
-#define KIWI_ROW(name) Family name##Commands();
-KIWI_FAMILIES(KIWI_ROW)
-#undef KIWI_ROW
-
-#ifdef KIWI_NEXT_BUILD  // kiwi-server-next, for the test of rolling upgrades
-Family NextBuildCommands();
-#endif
-
 namespace {
-
-constexpr Family (*kFamilies[])() = {
-#define KIWI_ROW(name) name##Commands,
-    KIWI_FAMILIES(KIWI_ROW)
-#undef KIWI_ROW
-#ifdef KIWI_NEXT_BUILD
-        NextBuildCommands,
-#endif
-};
 
 // How much of names and arguments an error text repeats.
 constexpr size_t kShownBytes = 128;
@@ -206,8 +133,7 @@ struct CommandTable::Impl {
 };
 
 CommandTable::Impl::Impl() {
-  for (const auto make_family : kFamilies) {
-    const Family family = make_family();
+  for (const Family& family : AllFamilies()) {
     for (const CommandSpec& spec : family.specs) {
       Command& command = commands.emplace_back();
       command.spec = Resolve(spec, family.group);

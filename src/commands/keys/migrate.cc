@@ -10,8 +10,8 @@
 #include "commands/core/budget.h"
 #include "commands/core/cluster_mode.h"
 #include "commands/core/redact.h"
+#include "commands/core/server_view.h"
 #include "commands/core/spec.h"
-#include "commands/views/server_view.h"
 #include "keyspace/slot_states.h"
 #include "rdb/values/encoder.h"
 #include "tls/store.h"
@@ -166,7 +166,7 @@ void Migrate(Context& ctx) {
   if (!ParseMigration(ctx, &migration)) return;
   std::unique_ptr<client::Client> target;
   for (int tries = 0; tries < kTries; ++tries) {
-    const std::string since = std::to_string(ctx.server->cluster->AppliedIndex());
+    const std::string since = std::to_string(ctx.server->keyspace->AppliedIndex());
     std::vector<DumpedKey> keys = DumpKeys(ctx, migration.keys);
     // The slot may have begun to leave this shard since the command was admitted.
     if (!keys.empty() && !ctx.keyspace.slots().serves(KeySlot(keys.front().key)))

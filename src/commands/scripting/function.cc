@@ -11,12 +11,11 @@
 #include "base/glob.h"
 #include "base/hash.h"
 #include "base/text.h"
-#include "commands/cluster/shared_state.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
+#include "commands/core/server_view.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
-#include "commands/views/server_view.h"
 #include "keyspace/scripts.h"
 #include "keyspace/slot_states.h"
 #include "rdb/format/codes.h"
@@ -277,15 +276,6 @@ void ChangeFunctions(Context& ctx) {
   ctx.reply.buffer() += ctx.server->keyspace->Write(0, args);
 }
 
-void ChangeSharedFunctions(Context& ctx) {
-  const auto is = [&](std::string_view name) { return EqualsIgnoreCase(ctx.args[1], name); };
-  if (is("load") && ctx.args.size() >= 3) return ChangeSharedState(ctx, FunctionLoad);
-  if (is("delete") && ctx.args.size() == 3) return ChangeSharedState(ctx, Delete);
-  if (is("flush")) return ChangeSharedState(ctx, FunctionFlush);
-  if (is("restore") && ctx.args.size() >= 3) return ChangeSharedState(ctx, Restore);
-  ctx.reply.Error(kSyntaxError);
-}
-
 // --- what there is, and what runs ---
 
 void WriteLibrary(const StoredLibrary& library, bool with_code, protocol::ReplyWriter& reply) {
@@ -404,9 +394,6 @@ constexpr CommandSpec kFunctionSubcommands[] = {
 
 constexpr CommandSpec kFunctionCommands[] = {
     Container("function", kFunctionSubcommands, "7.0.0", "Manages libraries of functions."),
-    Spec(kFunctionCommand, ChangeSharedFunctions, -2, kWrite | kInternal | kAllStripes, kNoKeys,
-         {"", "7.0.0", kPerFunction, "Changes the libraries of a sharded cluster."},
-         {.effect = effects::Functions}),
 };
 
 }  // namespace
@@ -424,6 +411,15 @@ Result<std::vector<LibraryRef>> CompileLibraries(const keyspace::ScriptStore& pr
       return Status(StatusCode::kInvalidArgument, "cannot load the library " + name + ": " + error);
   }
   return libraries.All();
+}
+
+void ChangeFunctions(Context& ctx) {
+  const auto is = [&](std::string_view name) { return EqualsIgnoreCase(ctx.args[1], name); };
+  if (is("load") && ctx.args.size() >= 3) return FunctionLoad(ctx);
+  if (is("delete") && ctx.args.size() == 3) return Delete(ctx);
+  if (is("flush")) return FunctionFlush(ctx);
+  if (is("restore") && ctx.args.size() >= 3) return Restore(ctx);
+  ctx.reply.Error(kSyntaxError);
 }
 
 Family FunctionCommands() { return {Group::kScripting, kFunctionCommands}; }

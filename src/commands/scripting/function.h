@@ -11,8 +11,9 @@
 
 namespace kiwi::commands {
 
-// <subcommand> [arg …]: runs a write of FUNCTION as a change of the shared state (cluster/shared_state.h).
+// <subcommand> [arg …]: runs a write of FUNCTION as a change of the shared state (shard/log/shared_state.h).
 inline constexpr std::string_view kFunctionCommand = "_function";
+void ChangeFunctions(Context& ctx);
 
 // Returns true for FUNCTION LOAD, DELETE, FLUSH and RESTORE. In a sharded cluster, their handlers must run on
 // the client's node like that of ACL SETUSER, with a session and on a thread that may block.

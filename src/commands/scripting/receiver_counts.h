@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "commands/core/command.h"
-#include "commands/views/pubsub_view.h"
+#include "commands/core/pubsub_view.h"
 
 namespace kiwi::commands {
 

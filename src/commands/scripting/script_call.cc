@@ -11,9 +11,9 @@
 #include "base/text.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
+#include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "commands/scripting/script_host.h"
-#include "commands/views/session_view.h"
 #include "keyspace/write_checksum.h"
 #include "script/interpreter.h"
 

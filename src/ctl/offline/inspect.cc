@@ -9,11 +9,10 @@
 #include <utility>
 #include <vector>
 
-#include "archive/reader.h"
-#include "archive/target.h"
+#include "backup/reader.h"
+#include "backup/target.h"
 #include "base/hash.h"
 #include "base/text.h"
-#include "commands/admin/bans.h"
 #include "commands/scripting/script_call.h"
 #include "ctl/offline/logged_command.h"
 #include "ctl/offline/stored_checkpoint.h"
@@ -22,6 +21,7 @@
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/scripts.h"
 #include "request/apply_watch.h"
+#include "request/bans.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -108,22 +108,22 @@ Status CheckDirectory(const OfflineSource& source, Faults* faults) {
 }
 
 Status CheckArchive(const OfflineSource& source, Faults* faults) {
-  KIWI_ASSIGN_OR_RETURN(const archive::Reader reader,
-                        archive::Reader::Open(source.path, source.keys));
-  const archive::Manifest& manifest = reader.manifest();
+  KIWI_ASSIGN_OR_RETURN(const backup::Reader reader,
+                        backup::Reader::Open(source.path, source.keys));
+  const backup::Manifest& manifest = reader.manifest();
   fmt::print("archive cluster={} shard={} generation={} last={}\n", manifest.cluster_id,
              manifest.shard, identity::GenerationNumber(manifest.generation), manifest.last_index);
   if (manifest.backups.empty())
     faults->Add({StatusCode::kNotFound, "the archive has no backup yet"});
-  for (const archive::Backup& backup : manifest.backups) {
-    fmt::print("backup index={} time={} {}\n", backup.index, archive::FormatUtc(backup.unix_ms),
+  for (const backup::Backup& backup : manifest.backups) {
+    fmt::print("backup index={} time={} {}\n", backup.index, backup::FormatUtc(backup.unix_ms),
                backup.stamp);
     const Status listed = reader.ReadHost(backup).status();
     faults->Add(listed);
     if (listed.ok()) CheckCheckpoint(source, reader.PathOf(backup), faults);
   }
-  for (const archive::Gap& gap : manifest.Gaps()) faults->Add(gap.ToStatus());
-  for (const archive::LogFile& log : manifest.logs) {
+  for (const backup::Gap& gap : manifest.Gaps()) faults->Add(gap.ToStatus());
+  for (const backup::LogFile& log : manifest.logs) {
     faults->Add(reader.ForEachEntry(log.first, log.last, [](const raft::Entry& entry) {
       return ForEachCommand(entry, [](const LoggedCommand&) { return Status(); });
     }));
@@ -208,10 +208,10 @@ class LogPrinter {
   static Result<LogPrinter> Create(const LogFilter& filter) {
     LogPrinter printer(filter);
     if (!filter.from_time.empty()) {
-      KIWI_ASSIGN_OR_RETURN(printer.from_unix_ms_, archive::ParseUtc(filter.from_time));
+      KIWI_ASSIGN_OR_RETURN(printer.from_unix_ms_, backup::ParseUtc(filter.from_time));
     }
     if (!filter.to_time.empty()) {
-      KIWI_ASSIGN_OR_RETURN(printer.to_unix_ms_, archive::ParseUtc(filter.to_time));
+      KIWI_ASSIGN_OR_RETURN(printer.to_unix_ms_, backup::ParseUtc(filter.to_time));
     }
     if (!filter.match.empty()) printer.search_.emplace(filter.match);
     return printer;
@@ -219,7 +219,7 @@ class LogPrinter {
 
   // A search needs the scripts of a checkpoint, and all entries behind it.
   bool searches() const { return search_.has_value(); }
-  Status AddPrograms(const std::string& path, const archive::Keys& keys) {
+  Status AddPrograms(const std::string& path, const backup::Keys& keys) {
     KIWI_ASSIGN_OR_RETURN(const StoredCheckpoint checkpoint, OpenCheckpoint(path, keys));
     return search_->AddPrograms(*checkpoint.file).WithContext(path);
   }
@@ -248,9 +248,9 @@ class LogPrinter {
 };
 
 Status ListArchive(const OfflineSource& source, const LogFilter& filter, LogPrinter& printer) {
-  KIWI_ASSIGN_OR_RETURN(const archive::Reader reader,
-                        archive::Reader::Open(source.path, source.keys));
-  const std::vector<archive::Backup>& backups = reader.manifest().backups;
+  KIWI_ASSIGN_OR_RETURN(const backup::Reader reader,
+                        backup::Reader::Open(source.path, source.keys));
+  const std::vector<backup::Backup>& backups = reader.manifest().backups;
   raft::LogIndex first = filter.from;
   for (auto backup = backups.rbegin(); printer.searches() && backup != backups.rend(); ++backup) {
     KIWI_RETURN_IF_ERROR(printer.AddPrograms(reader.PathOf(*backup), source.keys));
@@ -261,7 +261,7 @@ Status ListArchive(const OfflineSource& source, const LogFilter& filter, LogPrin
   KIWI_RETURN_IF_ERROR(reader.ForEachEntry(
       first, filter.to, [&printer](const raft::Entry& entry) { return printer.Print(entry); }));
   Faults faults;
-  for (const archive::Gap& gap : reader.manifest().Gaps()) {
+  for (const backup::Gap& gap : reader.manifest().Gaps()) {
     if (gap.last >= filter.from && gap.first <= filter.to) faults.Add(gap.ToStatus());
   }
   return faults.ToStatus();
@@ -271,7 +271,7 @@ Status ListArchive(const OfflineSource& source, const LogFilter& filter, LogPrin
 
 Status CheckData(const OfflineSource& source) {
   Faults faults;
-  if (archive::IsArchive(source.path)) {
+  if (backup::IsArchive(source.path)) {
     faults.Add(CheckArchive(source, &faults));
   } else if (source.IsDirectory()) {
     faults.Add(CheckDirectory(source, &faults));
@@ -285,7 +285,7 @@ Status CheckData(const OfflineSource& source) {
 
 Status ListLog(const OfflineSource& source, const LogFilter& filter) {
   KIWI_ASSIGN_OR_RETURN(LogPrinter printer, LogPrinter::Create(filter));
-  if (archive::IsArchive(source.path)) return ListArchive(source, filter, printer);
+  if (backup::IsArchive(source.path)) return ListArchive(source, filter, printer);
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<StoppedNode> node, StoppedNode::Open(source));
   KIWI_ASSIGN_OR_RETURN(const raft::LogReader* const log, node->OpenLog());
   if (printer.searches())

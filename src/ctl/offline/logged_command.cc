@@ -6,12 +6,12 @@
 #include <vector>
 
 #include "acl/users.h"
-#include "archive/target.h"
+#include "backup/target.h"
 #include "base/split_args.h"
 #include "base/text.h"
-#include "commands/admin/bans.h"
 #include "commands/core/redact.h"
 #include "commands/scripting/script_call.h"
+#include "request/bans.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -43,7 +43,7 @@ Status VisitCommands(const raft::Entry& entry, FunctionRef<Status(const LoggedCo
   LoggedCommand command;
   command.position.index = entry.index;
   command.term = entry.term;
-  command.unix_ms = archive::UnixMs(envelope.time);
+  command.unix_ms = backup::UnixMs(envelope.time);
   command.feature_level = envelope.feature_level;
 
   raft::RecordReader reader;
@@ -95,7 +95,7 @@ Status ForEachCommand(const raft::Entry& entry, FunctionRef<Status(const LoggedC
 std::string DescribeCommand(const LoggedCommand& command, bool whole) {
   std::string line =
       fmt::format("{}:{} term={} time={} user={} db={}{}", command.position.index,
-                  command.position.record, command.term, archive::FormatUtc(command.unix_ms),
+                  command.position.record, command.term, backup::FormatUtc(command.unix_ms),
                   command.user.empty() ? "(server)" : QuoteArg(command.user), command.db,
                   command.in_transaction ? " (exec)" : "");
   const std::vector<std::string_view> args = WithoutSecrets(command.args);

@@ -3,9 +3,9 @@
 #include <utility>
 
 #include "base/hash.h"
-#include "commands/cluster/shard_state.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/slot_states.h"
+#include "shard/log/shard_state.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/files.h"
 #include "storage/fs/filesystem.h"

@@ -15,13 +15,13 @@
 #include "acl/users.h"
 #include "base/hash.h"
 #include "base/random.h"
-#include "commands/cluster/shared_state.h"
 #include "ctl/recovery/sources.h"
 #include "ctl/recovery/survey.h"
 #include "ctl/shards/backup_folder.h"
 #include "ctl/status.h"
 #include "identity/admission.h"
 #include "raft/core/confchange.h"
+#include "shard/log/shared_state.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -409,7 +409,7 @@ class Recovery {
       if (job.slots.of_file[i].empty()) continue;
       Tell("takes",
            fmt::format("{} as of {} (entry {} of generation {}){}", file.origin,
-                       archive::FormatUtc(file.unix_ms), file.meta.index,
+                       backup::FormatUtc(file.unix_ms), file.meta.index,
                        GenerationNumber(file.meta.membership.generation), in(job.slots.of_file[i])),
            "");
       if (file.ends_early)

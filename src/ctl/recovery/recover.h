@@ -6,7 +6,7 @@
 #include <string>
 #include <vector>
 
-#include "archive/frame.h"
+#include "backup/frame.h"
 #include "base/status.h"
 #include "ctl/recovery/raft_access.h"
 
@@ -27,7 +27,7 @@ struct RecoverOptions {
   bool waive = false;
   bool yes = false;
   std::string plan;
-  archive::Keys keys;
+  backup::Keys keys;
 };
 
 // Prints the plan and the outcome. Returns kAborted if a new generation has begun, but does not serve in time.

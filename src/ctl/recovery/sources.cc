@@ -5,18 +5,18 @@
 #include <algorithm>
 #include <utility>
 
-#include "commands/cluster/shard_state.h"
 #include "commands/core/feature_level.h"
 #include "commands/keys/value_transfer.h"
 #include "ctl/shards/backup_folder.h"
 #include "rdb/values/encoder.h"
 #include "script/interpreter.h"
+#include "shard/log/shard_state.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
 namespace {
 
-using archive::Image;
+using backup::Image;
 using shard::SlotSet;
 
 // Saves what the node has applied as a backup.
@@ -70,8 +70,8 @@ SlotSet SlotsHeld(const shard::ShardState& state) {
 }
 
 Result<Sources> Sources::Read(const RecoverOptions& options) {
-  KIWI_ASSIGN_OR_RETURN(const archive::Target until,
-                        archive::ParseTarget(options.until_index, options.until_time));
+  KIWI_ASSIGN_OR_RETURN(const backup::Target until,
+                        backup::ParseTarget(options.until_index, options.until_time));
   if (until.position && options.from.size() > 1)
     return Status(StatusCode::kInvalidArgument,
                   "give --until-time, or restore one archive at a time");
@@ -113,7 +113,7 @@ Result<Sources> Sources::Read(const RecoverOptions& options) {
   return sources;
 }
 
-Result<SourceFile> Sources::ReadFile(const std::string& origin, const archive::Target& until) {
+Result<SourceFile> Sources::ReadFile(const std::string& origin, const backup::Target& until) {
   KIWI_ASSIGN_OR_RETURN(Image image,
                         Image::Load({.path = origin, .until = until}, options_->keys,
                                     commands::SupportedFeatureLevel(), &SystemClock()));

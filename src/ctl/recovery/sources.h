@@ -8,7 +8,7 @@
 #include <string>
 #include <vector>
 
-#include "archive/restore.h"
+#include "backup/restore.h"
 #include "ctl/offline/scratch_dir.h"
 #include "ctl/recovery/recover.h"
 #include "identity/recovery.h"
@@ -20,7 +20,7 @@ namespace kiwi::ctl {
 struct SourceFile {
   std::string origin;  // The path that the operator has given.
   std::string path;    // A backup with the same data.
-  std::string name;    // See archive::Image::name.
+  std::string name;    // See backup::Image::name.
   int64_t unix_ms = 0;
   bool ends_early = false;  // The archive has no entry from the target on.
   raft::SnapshotMeta meta;
@@ -65,10 +65,10 @@ class Sources {
 
  private:
   explicit Sources(const RecoverOptions* options) : options_(options) {}
-  Result<SourceFile> ReadFile(const std::string& origin, const archive::Target& until);
-  Result<archive::Image> Load(const std::string& path, bool keep_ttl) const;
-  Result<archive::Image> Assemble(const raft::Membership& group, const SlotSources& slots,
-                                  const std::string& survivor_file) const;
+  Result<SourceFile> ReadFile(const std::string& origin, const backup::Target& until);
+  Result<backup::Image> Load(const std::string& path, bool keep_ttl) const;
+  Result<backup::Image> Assemble(const raft::Membership& group, const SlotSources& slots,
+                                 const std::string& survivor_file) const;
 
   const RecoverOptions* options_;
   std::unique_ptr<ScratchDir> scratch_;

@@ -8,12 +8,12 @@
 #include <vector>
 
 #include "base/log.h"
-#include "commands/admin/settings.h"
 #include "config/option_table.h"
 #include "config/value.h"
 #include "keyspace/slot_states.h"
 #include "request/internal_write.h"
 #include "request/thread_state.h"
+#include "shard/log/shared_state.h"
 
 namespace kiwi::server {
 namespace {

@@ -207,7 +207,7 @@ Status ChangePorts(const Config& config, Components* parts) {
                              .MoveTo(kind, ports[kind])
                              .WithContext("Unable to listen on this port"));
   }
-  parts->roster.SetOwnPorts(now.port, now.tls_port);
+  parts->membership.roster.SetOwnPorts(now.port, now.tls_port);
   return {};
 }
 
@@ -377,7 +377,7 @@ void BindSettings(Config* config, Server* server) {
     parts->path.admission.RefuseWrites(request::Admission::kReadOnly, c.Get<"network.read-only">());
   });
   config->OnChange("min-replicas-to-write", [parts](const Config& c) {
-    parts->cluster_watch.SetMinReplicas(c.Get<"min-replicas-to-write">());
+    parts->membership.cluster_watch.SetMinReplicas(c.Get<"min-replicas-to-write">());
     return Status::Ok();
   });
   bind({"runtime.storage-reserve"},

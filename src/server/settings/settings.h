@@ -4,7 +4,7 @@
 
 #include "base/log.h"
 #include "config/config.h"
-#include "server/admin/fault_admin.h"
+#include "server/faults.h"
 #include "server/server.h"
 
 namespace kiwi::server {

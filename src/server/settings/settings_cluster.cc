@@ -194,8 +194,8 @@ void BindCluster(Config* config, Components* parts) {
   (void)consistency(*config);
   config->OnChange({"raft.read-consistency", "raft.read-max-staleness-ms"}, consistency);
   const auto divergence = [parts](const Config& c) {
-    parts->divergence_watch.Configure(c.Get<"raft.checksum-interval-ms">(),
-                                      c.Get<"raft.auto-repair-divergence">());
+    parts->membership.divergence_watch.Configure(c.Get<"raft.checksum-interval-ms">(),
+                                                 c.Get<"raft.auto-repair-divergence">());
     return Status::Ok();
   };
   (void)divergence(*config);

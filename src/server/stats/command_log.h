@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "base/mutex.h"
-#include "commands/views/diagnostics_view.h"
+#include "commands/core/diagnostics_view.h"
 
 namespace kiwi::server {
 

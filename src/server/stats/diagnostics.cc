@@ -1,7 +1,7 @@
 #include "server/stats/diagnostics.h"
 
 #include "base/process.h"
-#include "server/stats/allocator.h"
+#include "memory/usage.h"
 
 namespace kiwi::server {
 
@@ -15,7 +15,7 @@ void Diagnostics::CollectInfo(uint32_t needs, commands::InfoStats* stats) {
 
 void Diagnostics::ResetStats() { info_->Reset(); }
 
-std::string Diagnostics::AllocatorReport() { return ReadAllocatorReport(); }
+std::string Diagnostics::AllocatorReport() { return memory::ReadAllocatorReport(); }
 
 void Diagnostics::PurgeAllocator() { ReleaseFreeMemory(); }
 

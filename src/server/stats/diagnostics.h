@@ -7,7 +7,7 @@
 #include <string_view>
 #include <vector>
 
-#include "commands/views/diagnostics_view.h"
+#include "commands/core/diagnostics_view.h"
 #include "request/stats.h"
 #include "server/stats/command_log.h"
 #include "server/stats/info_collector.h"

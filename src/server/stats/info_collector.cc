@@ -10,14 +10,13 @@
 
 #include "base/build.h"
 #include "base/random.h"
-#include "commands/views/info_stats.h"
+#include "commands/core/info_stats.h"
+#include "memory/usage.h"
 #include "server/components.h"
 #include "server/service.h"
-#include "server/stats/allocator.h"
 #include "server/stats/raft_stats.h"
 #include "server/stats/runtime_stats.h"
 #include "server/stats/shard_stats.h"
-#include "server/stats/system_memory.h"
 
 namespace kiwi::server {
 namespace {
@@ -193,7 +192,7 @@ std::string JoinIds(const std::vector<raft::NodeId>& ids) {
 // Returns one line with the conditions of this node that an operator must end.
 std::string Warnings(Components& parts) {
   std::vector<std::string> warnings;
-  if (const std::string fault = parts.key_watch.fault(); !fault.empty()) {
+  if (const std::string fault = parts.backups.key_watch.fault(); !fault.empty()) {
     warnings.push_back("it could not start again: " + fault);
   }
   if (const std::vector<std::string> users = parts.cluster_users.Unapplied(); !users.empty()) {
@@ -205,15 +204,8 @@ std::string Warnings(Components& parts) {
 
 }  // namespace
 
-InfoCollector::InfoCollector(Components* parts, config::Config* config,
-                             commands::ClusterView* cluster, commands::ClientsView* clients,
-                             commands::KeyspaceView* keyspace)
-    : parts_(parts),
-      config_(config),
-      cluster_(cluster),
-      clients_(clients),
-      keyspace_(keyspace),
-      run_id_(RandomId()) {}
+InfoCollector::InfoCollector(Components* parts, config::Config* config)
+    : parts_(parts), config_(config), run_id_(RandomId()) {}
 
 void InfoCollector::Reset() {
   parts_->stats.Reset();
@@ -245,10 +237,11 @@ void InfoCollector::CollectBasics(InfoStats* stats) {
   const raft::NodeStatus node = parts_->engine->node().GetStatus();
   request::Stats& counters = parts_->stats;
 
-  stats->cluster = cluster_->Describe();
+  stats->cluster = parts_->membership.roster.Describe();
   stats->replication = parts_->feed.GetStats();
   if (stats->replication.active()) {
-    stats->replicas = clients_->List({.type = commands::ClientType::kReplica});
+    stats->replicas = parts_->registry.List({.type = commands::ClientType::kReplica},
+                                            parts_->clock->MonotonicNs() / 1'000'000);
   }
   auto& server = stats->server;
   server.version = kKiwiVersion;
@@ -260,7 +253,7 @@ void InfoCollector::CollectBasics(InfoStats* stats) {
   server.process_id = getpid();
   const int plain_port = parts_->acceptor.ports().port(PortKind::kPlain);
   server.tcp_port = plain_port != 0 ? plain_port : parts_->acceptor.ports().port(PortKind::kTls);
-  server.now_us = cluster_->UnixUs();
+  server.now_us = parts_->engine->node().running_clock().UnixUs();
   server.uptime_s = UptimeSeconds();
   server.shutting_down = parts_->dispatcher.draining();
   server.supervised = Service::IsSupervised(*config_);
@@ -366,7 +359,7 @@ void InfoCollector::CollectClients(InfoStats* stats) {
   const request::Dispatcher& dispatcher = parts_->dispatcher;
   const int64_t left_ms = dispatcher.pause_until_ms() - parts_->clock->MonotonicNs() / 1'000'000;
   if (dispatcher.paused()) {
-    clients.pause = dispatcher.pause_mode();
+    clients.pauses_all = dispatcher.pause_mode() == request::PauseMode::kAll;
     clients.pause_left_ms = std::max<int64_t>(left_ms, 0);
   }
 
@@ -381,7 +374,7 @@ void InfoCollector::CollectClients(InfoStats* stats) {
 }
 
 void InfoCollector::CollectMemory(commands::MemoryStats* memory) {
-  const AllocatorStats allocator = ReadAllocator();
+  const memory::AllocatorStats allocator = memory::ReadAllocator();
   memory->allocator = allocator.name;
   memory->allocator_allocated = allocator.allocated;
   memory->allocator_active = allocator.active;
@@ -408,8 +401,8 @@ void InfoCollector::CollectMemory(commands::MemoryStats* memory) {
   memory->peak = parts_->memory_peak.bytes();
   memory->at_startup = memory_at_start_.load();
   memory->backends = engine.log().GetStats().memory_bytes;
-  memory->resident = ResidentBytes();
-  memory->system_total = PhysicalBytes();
+  memory->resident = memory::ResidentBytes();
+  memory->system_total = memory::PhysicalBytes();
   memory->maxmemory = parts_->path.memory.limit_bytes();
   memory->maxmemory_policy = config_->Get<"maxmemory-policy">();
 }
@@ -417,7 +410,7 @@ void InfoCollector::CollectMemory(commands::MemoryStats* memory) {
 void InfoCollector::CollectDatabases(InfoStats* stats) {
   const int count = parts_->engine->keyspace().databases();
   for (int i = 0; i < count; ++i) {
-    keyspace_->Read(i, keyspace::StripeSet::All(), [&](keyspace::Db& db) {
+    parts_->path.access.Read(i, keyspace::StripeSet::All(), [&](keyspace::Db& db) {
       if (db.size() == 0) return;
       stats->databases.push_back({.index = i,
                                   .keys = db.size(),
@@ -457,7 +450,7 @@ void InfoCollector::CollectRaft(InfoStats* stats) {
   add("slow_apply_ms", stall.ms);
   add("stuck_at", parts_->engine->node().poison().StuckAt());
   add("bans", parts_->engine->applier().bans().ToString());
-  add("divergence", std::string(parts_->divergence_watch.StateName()));
+  add("divergence", std::string(parts_->membership.divergence_watch.StateName()));
   const auto checksum = parts_->engine->keyspace().checksum().history().samples.back();
   add("checksum",
       fmt::format("index={},since={},value={}", checksum.index, checksum.since, checksum.value));

@@ -6,10 +6,8 @@
 #include <string>
 
 #include "base/mutex.h"
-#include "commands/views/clients_view.h"
-#include "commands/views/cluster_view.h"
-#include "commands/views/info_stats.h"
-#include "commands/views/keyspace_view.h"
+#include "commands/core/info_stats.h"
+#include "commands/core/server_view.h"
 #include "config/config.h"
 #include "server/components.h"
 
@@ -19,8 +17,7 @@ namespace kiwi::server {
 class InfoCollector {
  public:
   // The collaborators must outlive every call.
-  InfoCollector(Components* parts, config::Config* config, commands::ClusterView* cluster,
-                commands::ClientsView* clients, commands::KeyspaceView* keyspace);
+  InfoCollector(Components* parts, config::Config* config);
 
   // Fills the parts of `stats` that `needs`, a mask of InfoNeed bits, selects.
   void Collect(uint32_t needs, commands::InfoStats* stats);
@@ -38,9 +35,6 @@ class InfoCollector {
 
   Components* const parts_;
   config::Config* const config_;
-  commands::ClusterView* const cluster_;
-  commands::ClientsView* const clients_;
-  commands::KeyspaceView* const keyspace_;
   const std::string run_id_;
   std::atomic<uint64_t> memory_at_start_{0};
   std::atomic<uint64_t> frees_before_{0};  // Reset stores the count of background frees here.

@@ -165,7 +165,7 @@ std::vector<prometheus::MetricFamily> CollectRaftMetrics(Components& parts) {
   const metrics::Label labels[] = {{"node", node}};
   AddToScrape(RaftStats(), status, labels, &out);
   out.Add(RaftFamily("kiwi_raft_divergence"), {{"node", node}},
-          D(static_cast<int>(parts.divergence_watch.outcome())));
+          D(static_cast<int>(parts.membership.divergence_watch.outcome())));
   out.Add(RaftFamily("kiwi_raft_voided_records"), {{"node", node}},
           D(parts.engine->applier().bans().voided()));
   AddGroup(parts.engine->node().GetStats(), node, &out);
@@ -196,15 +196,15 @@ std::vector<prometheus::MetricFamily> CollectStorageMetrics(Components& parts) {
     out.Add(StorageFamily("kiwi_checkpoint_seconds"), {}, D(ms) / 1000);
   }
   out.Add(StorageFamily("kiwi_last_backup_timestamp_seconds"), {},
-          D(parts.archive.last_backup_unix_s()));
-  out.Add(StorageFamily("kiwi_archive_lag_entries"), {}, D(parts.archive.lag_entries()));
+          D(parts.backups.archive.last_backup_unix_s()));
+  out.Add(StorageFamily("kiwi_archive_lag_entries"), {}, D(parts.backups.archive.lag_entries()));
   for (const storage::KeyId key : engine.needed_keys()) {
     const std::string name = storage::KeyName(key);
     out.Add(StorageFamily("kiwi_encryption_key"),
             {{"key", name}, {"current", key == engine.keys().current() ? "yes" : "no"}}, 1.0);
   }
   out.Add(StorageFamily("kiwi_encryption_key_source_failed"), {},
-          D(!parts.key_watch.fault().empty()));
+          D(!parts.backups.key_watch.fault().empty()));
   AddDisk("data", engine.dir(), &out);
   AddDisk("log", request::PlaceOf(parts.options.engine).log_path, &out);
   return out.Take();

@@ -8,13 +8,12 @@
 
 #include "base/build.h"
 #include "commands/core/command.h"
-#include "commands/views/fault_view.h"
+#include "memory/usage.h"
 #include "server/components.h"
-#include "server/stats/allocator.h"
+#include "server/faults.h"
 #include "server/stats/metrics_families.h"
 #include "server/stats/metrics_service.h"
 #include "server/stats/runtime_stats.h"
-#include "server/stats/system_memory.h"
 
 namespace kiwi::server {
 namespace {
@@ -38,11 +37,11 @@ void AddProcess(Components& parts, Scrape* out) {
 
 void AddMemory(Components& parts, Scrape* out) {
   const size_t memory = RuntimeFamily("kiwi_memory_bytes");
-  out->Add(memory, {{"kind", "allocated"}}, D(ReadAllocator().allocated));
-  out->Add(memory, {{"kind", "resident"}}, D(ResidentBytes()));
+  out->Add(memory, {{"kind", "allocated"}}, D(memory::ReadAllocator().allocated));
+  out->Add(memory, {{"kind", "resident"}}, D(memory::ResidentBytes()));
   out->Add(memory, {{"kind", "keyspace"}}, D(parts.engine->keyspace().memory_bytes()));
   out->Add(RuntimeFamily("kiwi_memory_limit_bytes"), {},
-           D(std::min(PhysicalBytes(), CgroupLimitBytes().value_or(UINT64_MAX))));
+           D(std::min(memory::PhysicalBytes(), memory::CgroupLimitBytes().value_or(UINT64_MAX))));
   out->Add(RuntimeFamily("kiwi_maxmemory_bytes"),
            {{"eviction", parts.path.memory.evictor().enabled() ? "yes" : "no"}},
            D(parts.path.memory.limit_bytes()));
@@ -65,10 +64,10 @@ void AddSpans(const metrics::OtlpExporter& exporter, Scrape* out) {
   out->Add(RuntimeFamily("kiwi_spans_queued"), {}, D(Spans().size()));
 }
 
-void AddFaults(const commands::FaultView* faults, Scrape* out) {
+void AddFaults(const Faults* faults, Scrape* out) {
   if (faults == nullptr) return;
   std::map<std::array<std::string, 3>, int> counts;
-  for (const commands::ActiveFault& fault : faults->List()) {
+  for (const ActiveFault& fault : faults->List()) {
     ++counts[{fault.order.kind, std::to_string(fault.order.from), std::to_string(fault.order.to)}];
   }
   for (const auto& [labels, count] : counts) {
@@ -255,7 +254,7 @@ std::vector<prometheus::MetricFamily> CollectRuntimeMetrics(Components& parts) {
   out.Add(RuntimeFamily("kiwi_acl_unapplied_users"), {}, D(parts.cluster_users.Unapplied().size()));
   AddAudit(parts.audit.stats(), &out);
   AddSpans(parts.span_exporter, &out);
-  AddFaults(parts.server_view->faults, &out);
+  AddFaults(parts.view.faults, &out);
   return out.Take();
 }
 

@@ -71,7 +71,7 @@ MetricsService::MetricsService(const MetricsOptions& options, Components* parts,
       {"/metrics/storage", AnswerOf({storage})},
       {"/metrics/shard", AnswerOf({shard})},
       {"/health", [this] { return Health(); }}};
-  for (auto& probe : ProbeRoutes([parts] { return parts->health.IsReady(); })) {
+  for (auto& probe : ProbeRoutes([parts] { return parts->membership.health.IsReady(); })) {
     routes.push_back(std::move(probe));
   }
   for (auto& file :
@@ -122,7 +122,7 @@ metrics::HttpStats MetricsService::http_stats() const {
 }
 
 HttpAnswer MetricsService::Health() const {
-  const std::string fault = parts_->health.FindFault();
+  const std::string fault = parts_->membership.health.FindFault();
   if (fault.empty()) return {.body = "ok\n"};
   return {.status = 503, .body = fault + "\n"};
 }

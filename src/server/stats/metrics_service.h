@@ -12,7 +12,7 @@
 
 #include "base/clock.h"
 #include "base/thread.h"
-#include "commands/views/info_stats.h"
+#include "commands/core/info_stats.h"
 #include "metrics/history.h"
 #include "metrics/http_endpoint.h"
 #include "metrics/scrape.h"

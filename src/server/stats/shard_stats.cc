@@ -7,11 +7,11 @@
 
 #include "metrics/scrape.h"
 #include "server/components.h"
-#include "server/sharding.h"
 #include "server/stats/metrics_families.h"
 #include "server/stats/stat_table.h"
 #include "shard/core/report.h"
 #include "shard/core/state.h"
+#include "sharding/sharding.h"
 
 namespace kiwi::server {
 namespace {
@@ -23,11 +23,11 @@ constexpr std::pair<shard::Phase, std::string_view> kRunningPhases[] = {
 };
 
 bool IsSharded(const Components& parts) {
-  return parts.sharding != nullptr && parts.sharding->sharded();
+  return parts.view.sharding != nullptr && parts.view.sharding->sharded();
 }
 
 // A shard that was removed has an empty summary.
-shard::ShardSummary OwnSummary(const commands::KnownShards& known) {
+shard::ShardSummary OwnSummary(const shard::KnownShards& known) {
   const auto own = std::ranges::find(known.summaries, known.state->id, &shard::ShardSummary::id);
   return own == known.summaries.end() ? shard::ShardSummary() : *own;
 }
@@ -43,70 +43,71 @@ std::vector<const shard::Migration*> MigrationsIn(const shard::ShardState& state
   return found;
 }
 
-double CountRunningMigrations(const ShardFigures& figures) {
+double CountRunningMigrations(const shard::ShardFigures& figures) {
   size_t count = 0;
   for (const auto& [phase, name] : kRunningPhases)
     count += MigrationsIn(*figures.known.state, phase).size();
   return D(count);
 }
 
-constexpr Stat<ShardFigures> kShardRows[] = {
-    {.info = "shard_id", .get = [](const ShardFigures& f) { return D(f.known.state->id); }},
-    {.family = ShardFamily("kiwi_shard_info"), .get = [](const ShardFigures&) { return 1.0; }},
+constexpr Stat<shard::ShardFigures> kShardRows[] = {
+    {.info = "shard_id", .get = [](const shard::ShardFigures& f) { return D(f.known.state->id); }},
+    {.family = ShardFamily("kiwi_shard_info"),
+     .get = [](const shard::ShardFigures&) { return 1.0; }},
     {.info = "shard_slots",
      .family = ShardFamily("kiwi_shard_slots"),
-     .get = [](const ShardFigures& f) { return D(f.known.state->owned.size()); }},
+     .get = [](const shard::ShardFigures& f) { return D(f.known.state->owned.size()); }},
     {.info = "shard_garbage_slots",
      .family = ShardFamily("kiwi_shard_garbage_slots"),
-     .get = [](const ShardFigures& f) { return D(f.known.state->garbage.size()); }},
+     .get = [](const shard::ShardFigures& f) { return D(f.known.state->garbage.size()); }},
     {.family = ShardFamily("kiwi_shard_keys"),
-     .get = [](const ShardFigures& f) { return D(OwnSummary(f.known).keys); }},
+     .get = [](const shard::ShardFigures& f) { return D(OwnSummary(f.known).keys); }},
     {.family = ShardFamily("kiwi_shard_bytes"),
-     .get = [](const ShardFigures& f) { return D(OwnSummary(f.known).bytes); }},
+     .get = [](const shard::ShardFigures& f) { return D(OwnSummary(f.known).bytes); }},
     {.info = "shard_health_score",
      .family = ShardFamily("kiwi_shard_health_score"),
-     .get = [](const ShardFigures& f) { return D(f.score); }},
+     .get = [](const shard::ShardFigures& f) { return D(f.score); }},
     {.info = "shard_known_shards",
      .family = ShardFamily("kiwi_shard_known_shards"),
-     .get = [](const ShardFigures& f) { return D(f.known.summaries.size()); }},
+     .get = [](const shard::ShardFigures& f) { return D(f.known.summaries.size()); }},
     {.info = "shard_failed_shards",
      .family = ShardFamily("kiwi_shard_failed_shards"),
      .get =
-         [](const ShardFigures& f) {
+         [](const shard::ShardFigures& f) {
            return D(std::ranges::count(f.known.summaries, false, &shard::ShardSummary::ok));
          }},
     {.info = "shard_directory_version",
      .family = ShardFamily("kiwi_shard_directory_version"),
-     .get = [](const ShardFigures& f) { return D(f.known.state->directory.version); }},
+     .get = [](const shard::ShardFigures& f) { return D(f.known.state->directory.version); }},
     {.info = "shard_directory_silence_ms",
      .family = ShardFamily("kiwi_shard_directory_silence_seconds"),
-     .get = [](const ShardFigures& f) { return D(f.first_shard_silence_ms); },
+     .get = [](const shard::ShardFigures& f) { return D(f.first_shard_silence_ms); },
      .unit = 1e-3},
     {.info = "shard_shared_version",
      .family = ShardFamily("kiwi_shard_shared_version"),
-     .get = [](const ShardFigures& f) { return D(f.shared_version); }},
+     .get = [](const shard::ShardFigures& f) { return D(f.shared_version); }},
     {.info = "shard_migrations_running", .get = CountRunningMigrations},
     {.info = "shard_migrations_committed",
      .family = ShardFamily("kiwi_shard_migrations_total"),
      .labels = {{{"result", "committed"}}},
-     .get = [](const ShardFigures& f) { return D(f.migrations.committed); }},
+     .get = [](const shard::ShardFigures& f) { return D(f.migrations.committed); }},
     {.info = "shard_migrations_aborted",
      .family = ShardFamily("kiwi_shard_migrations_total"),
      .labels = {{{"result", "aborted"}}},
-     .get = [](const ShardFigures& f) { return D(f.migrations.aborted); }},
+     .get = [](const shard::ShardFigures& f) { return D(f.migrations.aborted); }},
     {.info = "shard_migration_keys",
      .family = ShardFamily("kiwi_shard_migration_keys_total"),
-     .get = [](const ShardFigures& f) { return D(f.migrations.keys_sent); }},
+     .get = [](const shard::ShardFigures& f) { return D(f.migrations.keys_sent); }},
     {.info = "shard_migration_bytes",
      .family = ShardFamily("kiwi_shard_migration_bytes_total"),
-     .get = [](const ShardFigures& f) { return D(f.migrations.bytes_sent); }},
+     .get = [](const shard::ShardFigures& f) { return D(f.migrations.bytes_sent); }},
     {.info = "shard_migration_wait_us",
      .family = ShardFamily("kiwi_shard_migration_wait_seconds"),
-     .get = [](const ShardFigures& f) { return D(f.migrations.last_wait_us); },
+     .get = [](const shard::ShardFigures& f) { return D(f.migrations.last_wait_us); },
      .unit = 1e-6},
     {.info = "shard_balancer_enabled",
      .family = ShardFamily("kiwi_shard_balancer_enabled"),
-     .get = [](const ShardFigures& f) { return D(f.known.state->directory.balancing); }},
+     .get = [](const shard::ShardFigures& f) { return D(f.known.state->directory.balancing); }},
 };
 
 void AddOverviewOfShard(const shard::ShardInfo& info, const shard::ShardSummary& summary,
@@ -146,13 +147,14 @@ void AddOverviewOfMigrations(const shard::ShardState& state, metrics::Scrape* ou
 }  // namespace
 
 void AddShardInfo(Components& parts, std::vector<commands::NamedStat>* out) {
-  if (IsSharded(parts)) AddToInfo<ShardFigures>(kShardRows, parts.sharding->ReadFigures(), out);
+  if (IsSharded(parts))
+    AddToInfo<shard::ShardFigures>(kShardRows, parts.view.sharding->ReadFigures(), out);
 }
 
 std::vector<prometheus::MetricFamily> CollectShardMetrics(Components& parts) {
   metrics::Scrape out(kShardFamilies);
   if (!IsSharded(parts)) return out.Take();
-  const ShardFigures figures = parts.sharding->ReadFigures();
+  const shard::ShardFigures figures = parts.view.sharding->ReadFigures();
   const shard::ShardState& state = *figures.known.state;
   const std::string cluster_id = std::to_string(figures.known.cluster_id);
   const std::string shard_id = std::to_string(state.id);
@@ -160,7 +162,7 @@ std::vector<prometheus::MetricFamily> CollectShardMetrics(Components& parts) {
   const metrics::Label own("shard", shard_id);
 
   const metrics::Label common[] = {cluster, own};
-  AddToScrape<ShardFigures>(kShardRows, figures, common, &out);
+  AddToScrape<shard::ShardFigures>(kShardRows, figures, common, &out);
   for (const shard::ShardSummary& summary : figures.known.summaries) {
     if (summary.ok) continue;
     const std::string failed = std::to_string(summary.id);
@@ -171,7 +173,7 @@ std::vector<prometheus::MetricFamily> CollectShardMetrics(Components& parts) {
             D(MigrationsIn(state, phase).size()));
   }
   const size_t actions = ShardFamily("kiwi_shard_balancer_actions_total");
-  for (const commands::ActionCount& count : figures.actions) {
+  for (const shard::ActionCount& count : figures.actions) {
     const metrics::Label action("action", count.action);
     out.Add(actions, {cluster, own, action, {"result", "succeeded"}}, D(count.succeeded));
     out.Add(actions, {cluster, own, action, {"result", "failed"}}, D(count.failed));
@@ -182,14 +184,14 @@ std::vector<prometheus::MetricFamily> CollectShardMetrics(Components& parts) {
 std::vector<prometheus::MetricFamily> CollectShardOverview(Components& parts) {
   metrics::Scrape out(kOverviewFamilies);
   if (!IsSharded(parts)) return out.Take();
-  const commands::KnownShards known = parts.server_view->shards->Describe();
+  const shard::KnownShards known = parts.view.sharding->directory().Describe();
   const shard::Directory& directory = known.state->directory;
   for (size_t i = 0; i < directory.shards.size(); ++i) {
     const shard::ShardInfo& info = directory.shards[i];
     AddOverviewOfShard(info, known.summaries[i], directory.slots.SlotsOf(info.id), &out);
   }
   AddOverviewOfMigrations(*known.state, &out);
-  for (const commands::NodeHealth& health : parts.sharding->RecentHealth()) {
+  for (const shard::NodeHealth& health : parts.view.sharding->RecentHealth()) {
     const std::string id = std::to_string(health.shard);
     const std::string node = std::to_string(health.node);
     out.Add(OverviewFamily("kiwi_overview_health_score"),

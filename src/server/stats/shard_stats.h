@@ -7,23 +7,15 @@
 #include <cstdint>
 #include <vector>
 
-#include "commands/views/balancer_view.h"
-#include "commands/views/info_stats.h"
-#include "commands/views/migration_view.h"
-#include "commands/views/shards_view.h"
+#include "commands/core/info_stats.h"
+#include "sharding/balancer/balancer.h"
+#include "sharding/directory/directory_service.h"
+#include "sharding/migration/migrator.h"
+#include "sharding/sharding.h"
 
 namespace kiwi::server {
 
 struct Components;
-
-struct ShardFigures {
-  commands::KnownShards known;
-  commands::MigrationStats migrations;
-  std::vector<commands::ActionCount> actions;
-  uint64_t shared_version = 0;
-  int64_t first_shard_silence_ms = 0;
-  int score = 0;
-};
 
 void AddShardInfo(Components& parts, std::vector<commands::NamedStat>* out);
 std::vector<prometheus::MetricFamily> CollectShardMetrics(Components& parts);

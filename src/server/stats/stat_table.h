@@ -11,7 +11,7 @@
 #include <string_view>
 #include <vector>
 
-#include "commands/views/info_stats.h"
+#include "commands/core/info_stats.h"
 #include "metrics/scrape.h"
 
 namespace kiwi::server {

@@ -12,9 +12,9 @@
 #include <thread>
 #include <vector>
 
+#include "backup/backup.h"
 #include "keyspace/types/string_value.h"
 #include "request/engine.h"
-#include "server/admin/backup.h"
 #include "storage/fs/fault_injection_fs.h"
 #include "storage/kv/backend_files.h"
 #include "testing/temp_dir.h"

@@ -1,4 +1,4 @@
-#include "commands/admin/bans.h"
+#include "request/bans.h"
 
 #include <gtest/gtest.h>
 

@@ -1,4 +1,4 @@
-#include "commands/views/fault_view.h"
+#include "server/faults.h"
 #include "unit/commands/fake_server.h"
 
 namespace kiwi::commands {

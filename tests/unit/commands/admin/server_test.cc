@@ -1,5 +1,5 @@
-#include "commands/admin/info.h"
 #include "commands/core/redact.h"
+#include "server/stats/info.h"
 #include "unit/commands/fake_server.h"
 
 namespace kiwi::commands {

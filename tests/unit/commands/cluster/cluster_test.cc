@@ -1,8 +1,8 @@
 // What cluster clients read: the words are those of redis-server 7.0.15 for a master with replicas.
 #include "commands/cluster/cluster.h"
 
-#include "commands/admin/info.h"
-#include "commands/cluster/cluster_topology.h"
+#include "server/stats/info.h"
+#include "sharding/topology.h"
 #include "unit/commands/fake_server.h"
 
 namespace kiwi::commands {

@@ -1,4 +1,4 @@
-#include "commands/views/membership_view.h"
+#include "membership/membership_admin.h"
 #include "unit/commands/fake_server.h"
 
 namespace kiwi::commands {

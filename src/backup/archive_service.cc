@@ -1,0 +1,170 @@
+#include "backup/archive_service.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <chrono>
+#include <optional>
+#include <thread>
+#include <tuple>
+#include <utility>
+
+#include "backup/frame.h"
+#include "base/build.h"
+#include "base/log.h"
+#include "datadir/small_file.h"
+#include "storage/fs/filesystem.h"
+
+namespace kiwi::backup {
+namespace {
+
+constexpr datadir::SmallFileFormat kBackupMarkFormat = {.name = "backup mark", .magic = "KIWI-BAK"};
+constexpr char kBackupMarkName[] = "/backup-mark";
+constexpr uint64_t kFrameBytes = 4 << 20;  // A single entry may be larger.
+// An older position in the file only keeps more entries after a restart.
+constexpr int64_t kStoreIntervalNs = 10'000'000'000;
+
+struct BackupMark {
+  uint64_t generation = 0;
+  int64_t backup_unix_s = 0;
+  raft::LogIndex archived = 0;
+
+  static auto Fields(auto& m) { return std::tie(m.generation, m.backup_unix_s, m.archived); }
+};
+
+Result<uint64_t> ReadFingerprint(const raft::DurableLog& log, raft::LogIndex index) {
+  const Result<std::vector<raft::Entry>> entries = log.Entries(index, index + 1, raft::kNoLimit);
+  if (entries.ok()) return Fingerprint(entries->front());
+  if (entries.status().code() == StatusCode::kCompacted) return kUnknownFingerprint;
+  return entries.status();
+}
+
+// With raft.fsync everysec or no, a power cut can take committed entries back, and the archive would then contradict
+// the log. Members sync within a second of being asked. After a timeout, the archiver's next poll tries again.
+bool AwaitMajoritySynced(raft::Node& node, raft::LogIndex index) {
+  constexpr std::chrono::milliseconds kPauseMax(50);
+  const auto deadline = std::chrono::steady_clock::now() + std::chrono::seconds(2);
+  for (std::chrono::milliseconds pause(1); !node.replicas().MajoritySynced(index);
+       pause = std::min(2 * pause, kPauseMax)) {
+    if (std::chrono::steady_clock::now() > deadline) return false;
+    std::this_thread::sleep_for(pause);
+  }
+  return true;
+}
+
+}  // namespace
+
+ArchiveService::ArchiveService(request::Engine* engine, Clock* clock)
+    : engine_(*engine), node_(engine->node()), clock_(clock) {
+  if (engine_.log_on_disk()) Load();
+}
+
+// A file that is damaged, or is left from another generation, counts as missing.
+void ArchiveService::Load() {
+  const auto read = kBackupMarkFormat.Read<BackupMark>(engine_.dir() + kBackupMarkName);
+  const std::optional<BackupMark> mark = read.ok() ? *read : std::nullopt;
+  const Result<raft::InitialState> state = engine_.log().GetInitialState();
+  if (!mark || !state.ok() || mark->generation != state->membership.generation) return;
+  last_backup_unix_s_ = mark->backup_unix_s;
+  node_.persister().SetArchived(mark->archived);
+}
+
+Status ArchiveService::Store() {
+  if (!engine_.log_on_disk()) return {};
+  const raft::LogIndex archived = node_.persister().archived();
+  const BackupMark mark = {node_.membership().generation, last_backup_unix_s_.load(), archived};
+  stored_ns_ = clock_->MonotonicNs();
+  const Status status =
+      storage::ReplaceFile(engine_.dir() + kBackupMarkName, kBackupMarkFormat.Pack(mark));
+  if (status.ok()) {
+    stored_index_ = archived;
+  } else {
+    KIWI_LOG(kWarn, "cannot record the state of backups error=\"{}\"", status.ToString());
+  }
+  return status;
+}
+
+void ArchiveService::SetArchived(raft::LogIndex index) {
+  const bool first = node_.persister().archived() == 0;
+  node_.persister().SetArchived(index);
+  const bool due = first || !stored_ns_ || clock_->MonotonicNs() - *stored_ns_ >= kStoreIntervalNs;
+  if (due && index != stored_index_) (void)Store();
+}
+
+Status ArchiveService::CheckGeneration(uint64_t generation) const {
+  if (node_.membership().generation == generation) return {};
+  return {StatusCode::kConfig, "the archive belongs to another cluster or generation"};
+}
+
+Result<ArchivePiece> ArchiveService::Fetch(uint64_t generation, raft::LogIndex index) {
+  KIWI_RETURN_IF_ERROR(CheckGeneration(generation));
+  const raft::NodeStatus status = node_.GetStatus();
+  if (status.diverged) return Status(StatusCode::kBusy, "the log of this node has diverged");
+  ArchivePiece piece;
+  piece.commit_index = status.commit_index;
+  piece.leads = status.role == raft::Role::kLeader;
+  piece.stamp = fmt::format("build={} level={} key={}", BuildId(), node_.feature_level(),
+                            storage::KeyName(engine_.keys().current()));
+  if (index > status.last_index) {
+    if (!piece.leads || !node_.ReadAllowed()) return piece;  // Another node may have the entry.
+    return Status(StatusCode::kConfig,
+                  fmt::format("the log ends before entry {} of the archive, so the cluster has "
+                              "lost committed writes. Archive into a new directory",
+                              index));
+  }
+  {
+    MutexLock lock(mu_);
+    SetArchived(index);
+  }
+  const raft::LogIndex last = std::min(status.commit_index, engine_.log().LastIndex());
+  if (index >= last) return piece;
+  Result<std::string> frame = ReadFrame(generation, index, last);
+  piece.compacted = frame.status().code() == StatusCode::kCompacted;
+  if (piece.compacted) return piece;
+  KIWI_ASSIGN_OR_RETURN(piece.frame, std::move(frame));
+  return piece;
+}
+
+Result<std::string> ArchiveService::ReadFrame(uint64_t generation, raft::LogIndex index,
+                                              raft::LogIndex last) {
+  KIWI_ASSIGN_OR_RETURN(const raft::Term previous_term, engine_.log().TermAt(index));
+  KIWI_ASSIGN_OR_RETURN(const uint64_t previous_fingerprint, ReadFingerprint(engine_.log(), index));
+  KIWI_ASSIGN_OR_RETURN(const std::vector<raft::Entry> entries,
+                        engine_.log().Entries(index + 1, last + 1, kFrameBytes));
+  // The disk may still hold uncommitted entries of an old leader, which the core has replaced already.
+  bool committed = false;
+  node_.driver().Inspect([&](const raft::Core& core, const raft::Membership&) {
+    committed = core.log().Matches(index, previous_term) &&
+                core.log().Matches(entries.back().index, entries.back().term);
+  });
+  if (!committed || !AwaitMajoritySynced(node_, entries.back().index)) return std::string();
+  return EncodeFrame(generation, previous_term, previous_fingerprint, entries,
+                     engine_.shared_keys());
+}
+
+Status ArchiveService::Mark(uint64_t generation, raft::LogIndex index) {
+  KIWI_RETURN_IF_ERROR(CheckGeneration(generation));
+  MutexLock lock(mu_);
+  SetArchived(std::max(index, node_.persister().archived()));  // A fetch may have overtaken it.
+  return {};
+}
+
+Status ArchiveService::Forget() {
+  MutexLock lock(mu_);
+  if (node_.persister().archived() == 0 && stored_index_ == 0) return {};
+  node_.persister().SetArchived(0);
+  return Store();
+}
+
+void ArchiveService::NoteBackup() {
+  MutexLock lock(mu_);
+  last_backup_unix_s_ = clock_->WallMs() / 1000;
+  (void)Store();
+}
+
+uint64_t ArchiveService::lag_entries() const {
+  const raft::LogIndex archived = node_.persister().archived();
+  return archived == 0 ? 0 : std::max(node_.GetStatus().commit_index, archived) - archived;
+}
+
+}  // namespace kiwi::backup

@@ -1,0 +1,64 @@
+// Serves committed entries to `kiwi-ctl archive`, and remembers how far it has come and when this node last served a
+// backup. The file `backup-mark` keeps both across restarts, so that a dead archiver stays visible.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <optional>
+
+#include "base/clock.h"
+#include "base/mutex.h"
+#include "base/status.h"
+#include "request/engine.h"
+
+namespace kiwi::backup {
+
+// Holds the next committed entries for an archiver.
+struct ArchivePiece {
+  uint64_t commit_index = 0;
+  bool leads = false;
+  bool compacted = false;  // This node no longer has the next entry.
+  std::string stamp;       // It names the node's build, feature level and key.
+  std::string frame;       // See backup/frame.h. It is empty if there is nothing to send.
+};
+
+// The class is thread-safe. Only the two getters may run on a thread that must not wait for the disk.
+class ArchiveService {
+ public:
+  // Both must outlive the service. Create it before the node starts, so that no compaction comes first.
+  ArchiveService(request::Engine* engine, Clock* clock);
+
+  // Fetch and Mark record that the archive reaches `index`, so that compaction keeps the later entries for a while. Fetch
+  // also returns the first of them. Both return kConfig if this node does not continue that archive.
+  Result<ArchivePiece> Fetch(uint64_t generation, raft::LogIndex index) KIWI_EXCLUDES(mu_);
+  Status Mark(uint64_t generation, raft::LogIndex index) KIWI_EXCLUDES(mu_);
+  Status Forget() KIWI_EXCLUDES(mu_);
+
+  // Call this when a backup is complete.
+  void NoteBackup() KIWI_EXCLUDES(mu_);
+
+  // Returns 0 if this node has served no backup.
+  int64_t last_backup_unix_s() const { return last_backup_unix_s_.load(); }
+  // Returns the number of committed entries that the archiver has not stored, or 0 without an archiver.
+  uint64_t lag_entries() const;
+
+ private:
+  void Load();
+  Status CheckGeneration(uint64_t generation) const;
+  // Returns the frame after `index`, or kCompacted. The frame is empty until a majority has synced its entries.
+  Result<std::string> ReadFrame(uint64_t generation, raft::LogIndex index, raft::LogIndex last);
+  void SetArchived(raft::LogIndex index) KIWI_REQUIRES(mu_);
+  // Writes the file, and logs a failure.
+  Status Store() KIWI_REQUIRES(mu_);
+
+  request::Engine& engine_;
+  raft::Node& node_;
+  Clock* const clock_;
+  std::atomic<int64_t> last_backup_unix_s_{0};
+
+  Mutex mu_;  // It serialises the changes, and is held while the file is written.
+  raft::LogIndex stored_index_ KIWI_GUARDED_BY(mu_) = 0;
+  std::optional<int64_t> stored_ns_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::backup

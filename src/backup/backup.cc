@@ -1,0 +1,163 @@
+#include "backup/backup.h"
+
+#include <algorithm>
+#include <memory>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/log.h"
+#include "datadir/identity.h"
+#include "storage/fs/filesystem.h"
+
+namespace kiwi::backup {
+namespace {
+
+constexpr size_t kChunkBytes = size_t{1} << 20;
+
+Status WriteClone(const request::EngineOptions& options, const RestoreSource& source,
+                  const acl::AclUserTable* users, const std::string& path, Clock* clock) {
+  KIWI_ASSIGN_OR_RETURN(Image image,
+                        Image::Load(source, options.keys, options.node.feature_level, clock));
+  image.MakeClone();
+  if (users != nullptr) {
+    const std::vector<std::string> args = acl::MakeUsersCommand(acl::kFileUsersCommand, *users);
+    std::string unused;
+    protocol::ReplyWriter reply(&unused, 2);
+    acl::ApplyUsersCommand(image.keyspace().records(),
+                           std::vector<std::string_view>(args.begin(), args.end()), reply);
+  }
+  KIWI_RETURN_IF_ERROR(image.Save(path, options.keys));
+  KIWI_LOG(kInfo, "backup restored path={} index={} term={}", source.path, image.host().meta.index,
+           image.host().meta.term);
+  return {};
+}
+
+}  // namespace
+
+Result<std::string> BackupPath(const std::string& folder, const std::string& name) {
+  constexpr size_t kMaxName = 200;
+  const bool plain = !name.empty() && name.size() <= kMaxName && name[0] != '.' &&
+                     std::all_of(name.begin(), name.end(), [](char c) {
+                       return c != '/' && c != 0x7f && static_cast<unsigned char>(c) >= ' ';
+                     });
+  if (plain) return folder + "/" + name;
+  return Status(StatusCode::kInvalidArgument,
+                "backups are written into " + folder +
+                    " (storage.backup-dir): give a plain file name, which has no / and does not "
+                    "begin with a dot. To store a backup elsewhere, run kiwi-ctl backup FILE");
+}
+
+Result<BackupInfo> WriteBackup(datadir::SnapshotKeeper& snapshots, const std::string& path) {
+  KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<raft::SnapshotReader> reader,
+                        snapshots.OpenBackup(kChunkBytes));
+  KIWI_RETURN_IF_ERROR(storage::CreateDirectories(storage::ParentPath(path)));
+  storage::NewFile file(path);
+  KIWI_RETURN_IF_ERROR(file.Create());
+  BackupInfo info{.path = path, .index = reader->meta().index, .term = reader->meta().term};
+  for (;;) {
+    KIWI_ASSIGN_OR_RETURN(const std::string chunk, reader->Read(info.bytes));
+    if (chunk.empty()) break;
+    KIWI_RETURN_IF_ERROR(file.Append(chunk));
+    info.bytes += chunk.size();
+  }
+  KIWI_RETURN_IF_ERROR(file.Commit());
+  KIWI_LOG(kInfo, "backup written path={} index={} bytes={}", path, info.index, info.bytes);
+  return info;
+}
+
+Status StageClone(const request::EngineOptions& options, const RestoreSource& source,
+                  const acl::AclUserTable* users, Clock* clock) {
+  KIWI_ASSIGN_OR_RETURN(const auto lock, datadir::LockDataDir(options.dir));
+  datadir::StagedFile staged(options.dir, options.keys);
+  const Result<datadir::Identity> stored = datadir::ReadIdentity(options.dir);
+  const bool pending = stored.ok() && stored->pending;
+  // An earlier start has staged the file, and was interrupted while it founded the cluster.
+  if (pending && stored->ticket.value().staged.starts_with(identity::kClonePrefix)) return {};
+  if (pending || !datadir::IsBlank(request::PlaceOf(options))) {
+    return {StatusCode::kInvalidArgument,
+            "a backup can only be restored into an empty data directory, and " + options.dir +
+                " is not empty; kiwi-ctl recover restores a cluster that runs"};
+  }
+  KIWI_RETURN_IF_ERROR(staged.Remove());
+  KIWI_RETURN_IF_ERROR(storage::CreateDirectories(staged.workplace()));
+  const Status written = WriteClone(options, source, users, staged.path(), clock);
+  if (!written.ok()) (void)staged.Remove();
+  return written.WithContext("cannot restore");
+}
+
+namespace {
+
+constexpr size_t kPieceBytes = size_t{1} << 20;
+
+}  // namespace
+
+Status BackupFetches::Begin(uint64_t client_id) {
+  Drop(client_id);
+  {
+    MutexLock lock(mu_);
+    if (fetches_.size() >= kFetchesMax) {
+      return {StatusCode::kBusy,
+              std::to_string(kFetchesMax) + " clients are already fetching backups"};
+    }
+    fetches_[client_id] = {};  // its place while the checkpoint is written
+  }
+  Result<std::unique_ptr<raft::SnapshotReader>> reader = Open();
+  MutexLock lock(mu_);
+  const auto it = fetches_.find(client_id);
+  if (it == fetches_.end()) return {StatusCode::kAborted, "the client has disconnected"};
+  if (!reader.ok()) {
+    fetches_.erase(it);
+    return reader.status();
+  }
+  it->second = {.reader = std::move(*reader), .used_ns = clock_->MonotonicNs()};
+  return {};
+}
+
+Result<std::unique_ptr<raft::SnapshotReader>> BackupFetches::Open() {
+  KIWI_RETURN_IF_ERROR(engine_->node().applier().WaitCheckpoint());
+  return engine_->snapshots().OpenBackup(kPieceBytes);
+}
+
+Result<BackupPiece> BackupFetches::Read(uint64_t client_id, uint64_t position) {
+  if (position == 0) KIWI_RETURN_IF_ERROR(Begin(client_id));
+  std::shared_ptr<raft::SnapshotReader> reader;
+  {
+    MutexLock lock(mu_);
+    const auto it = fetches_.find(client_id);
+    if (it == fetches_.end() || it->second.reader == nullptr) {
+      return Status(
+          StatusCode::kInvalidArgument,
+          "this connection is not fetching a backup, or has paused for too long: start again at 0");
+    }
+    it->second.used_ns = clock_->MonotonicNs();
+    reader = it->second.reader;
+  }
+  KIWI_ASSIGN_OR_RETURN(std::string bytes, reader->Read(position));
+  if (bytes.empty()) Drop(client_id);
+  return BackupPiece{
+      .index = reader->meta().index, .term = reader->meta().term, .bytes = std::move(bytes)};
+}
+
+void BackupFetches::Drop(uint64_t client_id) {
+  MutexLock lock(mu_);
+  const auto it = fetches_.find(client_id);
+  if (it == fetches_.end()) return;
+  reaper_.Discard(std::move(it->second.reader));
+  fetches_.erase(it);
+}
+
+void BackupFetches::DropIdle() {
+  const int64_t oldest_ns = clock_->MonotonicNs() - kIdleMs * 1'000'000;
+  MutexLock lock(mu_);
+  for (auto it = fetches_.begin(); it != fetches_.end();) {
+    if (it->second.reader == nullptr || it->second.used_ns >= oldest_ns) {
+      ++it;
+      continue;
+    }
+    reaper_.Discard(std::move(it->second.reader));
+    it = fetches_.erase(it);
+  }
+}
+
+}  // namespace kiwi::backup

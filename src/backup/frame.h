@@ -1,0 +1,57 @@
+// A frame holds consecutive committed entries (docs/formats.md). The node that serves it encrypts it with its current
+// key. Its head stays readable, so the archiver checks continuity without a key.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <span>
+#include <string>
+#include <string_view>
+#include <tuple>
+#include <vector>
+
+#include "base/status.h"
+#include "raft/core/types.h"
+#include "storage/crypt/keyring.h"
+
+namespace kiwi::backup {
+
+using Keys = std::shared_ptr<const storage::Keyring>;
+
+// A generation whose disks were all rolled back uses indexes and terms again. The fingerprint tells such entries
+// apart. It is the entry's time, and reveals no data.
+uint64_t Fingerprint(const raft::Entry& entry);
+inline constexpr uint64_t kUnknownFingerprint = 0;
+
+struct FrameHead {
+  uint64_t generation = 0;
+  raft::LogIndex previous_index = 0;  // The frame begins behind this entry.
+  raft::Term previous_term = 0;
+  uint64_t previous_fingerprint = kUnknownFingerprint;  // The node may have compacted that entry.
+  raft::LogIndex last_index = 0;
+  raft::Term last_term = 0;
+  uint64_t last_fingerprint = kUnknownFingerprint;
+
+  bool Valid() const { return previous_index < last_index; }
+  static auto Fields(auto& h) {
+    return std::tie(h.generation, h.previous_index, h.previous_term, h.previous_fingerprint,
+                    h.last_index, h.last_term, h.last_fingerprint);
+  }
+  bool operator==(const FrameHead&) const = default;
+};
+
+struct Frame {
+  FrameHead head;
+  std::string_view body;  // It points into the parsed bytes, and may be encrypted.
+};
+
+// `entries` must be consecutive, and not empty.
+Result<std::string> EncodeFrame(uint64_t generation, raft::Term previous_term,
+                                uint64_t previous_fingerprint, std::span<const raft::Entry> entries,
+                                const Keys& keys);
+// Verifies the checksum. Returns kCorruption, or kSerialization for a format of another release.
+Result<Frame> ParseFrame(std::string_view bytes);
+// Returns at least one entry. Returns kConfig if a key is missing, and kCorruption if the frame was altered.
+Result<std::vector<raft::Entry>> DecodeEntries(const Frame& frame, const Keys& keys);
+
+}  // namespace kiwi::backup

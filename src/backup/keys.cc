@@ -1,0 +1,131 @@
+#include "backup/keys.h"
+
+#include <algorithm>
+#include <chrono>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/log.h"
+#include "datadir/scrubber.h"
+
+namespace kiwi::backup {
+namespace {
+
+// Returns the last entry that a rotation may drop. Writes wait while it copies the later ones, so it keeps only so
+// much for an archiver.
+raft::LogIndex LastDroppableIndex(request::Engine& engine) {
+  constexpr uint64_t kKeptBytesMax = 64 << 20;
+  const raft::LogIndex hold = engine.node().persister().ArchiverHold();
+  const raft::LogIndex last = engine.log().LastIndex();
+  if (hold >= last) return hold;
+  const uint64_t bytes = engine.log().BytesOnDisk(hold + 1, last + 1, raft::kNoLimit);
+  return bytes <= kKeptBytesMax ? hold : raft::kNoLimit;
+}
+
+}  // namespace
+
+Result<KeyReport> KeyRotation::Run() {
+  if (running_.exchange(true)) return Status(StatusCode::kBusy, "a key rotation is running");
+  const Status status = Rotate();
+  const std::vector<storage::KeyId> keys = engine_.keys().ids();
+  running_ = false;
+  KIWI_RETURN_IF_ERROR(status);
+  return KeyReport{.key = storage::KeyName(keys.front()),
+                   .unneeded = storage::KeyNames({keys.begin() + 1, keys.end()})};
+}
+
+Status KeyRotation::Rotate() {
+  KIWI_RETURN_IF_ERROR(SwitchKeys());
+  const storage::KeyId key = engine_.keys().current();
+  const std::vector<storage::KeyId> needed = engine_.needed_keys();
+  if (needed.size() == 1) return {};
+  KIWI_LOG(kInfo, "rotating the encryption key key={} needed={}", storage::KeyName(key),
+           storage::KeyNames(needed));
+  KIWI_RETURN_IF_ERROR(RewriteData());
+  KIWI_RETURN_IF_ERROR(engine_.SetNeededKeys({key}));
+  KIWI_LOG(kInfo, "key rotation finished, the data need no other key key={}",
+           storage::KeyName(key));
+  return {};
+}
+
+Status KeyRotation::SwitchKeys() {
+  if (engine_.keys().source().empty()) {
+    return {StatusCode::kConfig,
+            "this node has no keys: set storage.encryption-key-file or "
+            "storage.encryption-key-command, and restart it"};
+  }
+  KIWI_ASSIGN_OR_RETURN(const auto fresh, storage::Keyring::Load(engine_.keys().source()));
+  std::vector<storage::KeyId> needed = engine_.needed_keys();
+  if (const Status has = fresh->CheckHas(needed); !has.ok()) {
+    KIWI_LOG(kWarn,
+             "rotating away from a key that only this node holds, older backups may be unreadable "
+             "reason=\"{}\"",
+             has.message());
+  }
+  if (std::ranges::find(needed, fresh->current()) == needed.end()) {
+    needed.push_back(fresh->current());
+    KIWI_RETURN_IF_ERROR(engine_.SetNeededKeys(needed));
+  }
+  engine_.keys().Replace(*fresh, needed);
+  return {};
+}
+
+Status KeyRotation::RewriteData() {
+  // A snapshot that began before the switch has the old key, and would replace the new checkpoint.
+  if (engine_.snapshots().staging())
+    return {StatusCode::kBusy, "this node is receiving a snapshot"};
+  Status status = engine_.node().applier().WaitCheckpoint();
+  if (status.ok()) {
+    status = datadir::RenewLog(engine_.node(), engine_.log(), engine_.snapshots(),
+                               LastDroppableIndex(engine_));
+  }
+  if (status.ok()) status = engine_.ResealUsers();
+  // A snapshot has replaced the checkpoint, or the log has not yet written all that is applied.
+  if (status.code() == StatusCode::kAborted || status.code() == StatusCode::kInvalidArgument)
+    return {StatusCode::kBusy, std::string(status.message())};
+  return status;
+}
+
+namespace {
+
+constexpr std::chrono::seconds kKeyFileInterval{1};
+constexpr std::chrono::seconds kKeyCommandInterval{10};  // A command may call a remote service.
+
+}  // namespace
+
+Status KeyWatch::Start() {
+  if (engine_.keys().source().empty()) return {};
+  return thread_.StartLoop("kiwi-keys", [this] {
+    const bool file = !engine_.keys().source().file.empty();
+    while (thread_.Sleep(file ? kKeyFileInterval : kKeyCommandInterval)) Check();
+  });
+}
+
+std::string KeyWatch::fault() const {
+  MutexLock lock(mu_);
+  return fault_;
+}
+
+void KeyWatch::Check() {
+  const std::vector<storage::KeyId> needed = engine_.needed_keys();
+  const auto keys = storage::Keyring::Peek(engine_.keys().source(), &thread_.stop_flag());
+  if (thread_.stopping()) return;
+  if (needed != engine_.needed_keys()) return;  // A rotation has overtaken this check.
+  const Status status = keys.ok() ? (*keys)->CheckHas(needed) : keys.status();
+  {
+    MutexLock lock(mu_);
+    if (std::exchange(fault_, std::string(status.message())) == status.message()) return;
+  }
+  if (status.ok()) {
+    KIWI_LOG(kInfo, "the key source has all needed keys again");
+  } else {
+    KIWI_LOG(
+        kWarn,
+        "the key source could not start this node again. Do not restart it: repair the source, or "
+        "put a new key there and run kiwi-ctl rotate-key error=\"{}\"",
+        status.message());
+  }
+}
+
+}  // namespace kiwi::backup

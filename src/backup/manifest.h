@@ -1,0 +1,85 @@
+// The manifest lists what an archive holds. It is replaced after the files that it names are durable. So unlisted
+// bytes are left from a crash, and listed bytes that are missing are damage, even at the end of the archive.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <tuple>
+#include <vector>
+
+#include "base/status.h"
+#include "raft/core/types.h"
+
+namespace kiwi::backup {
+
+struct Backup {
+  raft::LogIndex index = 0;  // The backup covers the log up to this entry.
+  raft::Term term = 0;
+  int64_t unix_ms = 0;  // The archiver's clock showed this time when the backup began.
+  std::string stamp;    // It names the node's build, feature level and key.
+
+  std::string FileName() const;
+  static auto Fields(auto& b) { return std::tie(b.index, b.term, b.unix_ms, b.stamp); }
+  bool operator==(const Backup&) const = default;
+};
+
+struct LogFile {
+  raft::LogIndex first = 0;
+  raft::LogIndex last = 0;
+  uint64_t bytes = 0;
+
+  std::string FileName() const;
+  static auto Fields(auto& l) { return std::tie(l.first, l.last, l.bytes); }
+  bool operator==(const LogFile&) const = default;
+};
+
+// Names entries that the nodes compacted before the archiver had stored them.
+struct Gap {
+  raft::LogIndex first = 0;
+  raft::LogIndex last = 0;
+
+  Status ToStatus() const;
+};
+
+struct Manifest {
+  // The group whose history this is. All three are 0 in a new archive.
+  uint64_t cluster_id = 0;
+  uint32_t shard = 0;
+  uint64_t generation = 0;
+  raft::LogIndex last_index = 0;  // The archiver continues behind this entry.
+  raft::Term last_term = 0;       // It is 0 if the archive does not hold that entry.
+  uint64_t last_fingerprint = 0;  // It is valid if last_term is. See frame.h.
+  std::vector<Backup> backups;    // Both lists begin with the oldest file.
+  std::vector<LogFile> logs;
+
+  // Returns the gaps behind the oldest backup.
+  std::vector<Gap> Gaps() const;
+  // Returns true if the newest backup and the entries behind it reach last_index.
+  bool Restorable() const;
+  // Returns true if the log files ascend without overlapping, and end by last_index.
+  bool Valid() const;
+  static auto Fields(auto& m) {
+    return std::tie(m.cluster_id, m.shard, m.generation, m.last_index, m.last_term,
+                    m.last_fingerprint, m.backups, m.logs);
+  }
+  bool operator==(const Manifest&) const = default;
+};
+
+std::string EncodeManifest(const Manifest& manifest);
+Result<Manifest> DecodeManifest(std::string_view bytes);
+
+// Returns kNotFound if `dir` has no manifest.
+Result<Manifest> ReadManifest(const std::string& dir);
+// The manifest is durable at return. The caller must hold the directory's lock.
+Status WriteManifest(const std::string& dir, const Manifest& manifest);
+
+// Returns the names of the backups and log files in `dir`, whether a manifest lists them or not.
+std::vector<std::string> ListArchiveFiles(const std::string& dir);
+// Returns the folders in `dir` that hold the archives of earlier generations.
+std::vector<std::string> ListEarlierArchives(const std::string& dir);
+inline constexpr std::string_view kEarlierPrefix = "generation-";
+// Returns true if `dir` holds an archive, even a damaged one.
+bool IsArchive(const std::string& dir);
+
+}  // namespace kiwi::backup

@@ -1,0 +1,70 @@
+// Reads an archive as it was at one moment. It changes nothing and takes no lock, so an archiver may run meanwhile.
+// No class of this file is thread-safe. Errors name the file: kCorruption for damage, and kConfig for a missing key.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "backup/frame.h"
+#include "backup/manifest.h"
+#include "base/function_ref.h"
+#include "base/status.h"
+#include "datadir/state_store.h"
+#include "storage/fs/files.h"
+
+namespace kiwi::backup {
+
+class Reader {
+ public:
+  static Result<Reader> Open(const std::string& dir, Keys keys);
+
+  const std::string& dir() const { return dir_; }
+  const Manifest& manifest() const { return manifest_; }
+  std::string PathOf(const Backup& backup) const { return dir_ + "/" + backup.FileName(); }
+  // Reads the first block of the backup, and checks that it is the one that the manifest lists.
+  Result<datadir::CheckpointHost> ReadHost(const Backup& backup) const;
+  // Visits the stored entries from `first` to `last` until `visit` returns an error. It passes over gaps.
+  Status ForEachEntry(raft::LogIndex first, raft::LogIndex last,
+                      FunctionRef<Status(const raft::Entry&)> visit) const;
+
+ private:
+  friend class EntryCursor;
+  Reader() = default;
+
+  std::string dir_;
+  Keys keys_;
+  std::shared_ptr<storage::Files> files_;
+  Manifest manifest_;
+};
+
+// Returns consecutive entries, and checks their cluster, indexes and terms.
+class EntryCursor {
+ public:
+  // The cursor begins behind entry `index`, whose `term` is 0 if it is unknown. `archive` must outlive the cursor.
+  EntryCursor(const Reader* archive, raft::LogIndex index, raft::Term term)
+      : archive_(archive), index_(index), term_(term) {}
+
+  // Returns the index of the last returned entry.
+  raft::LogIndex index() const { return index_; }
+  // Returns kNotFound behind the end of the archive. After any error the cursor may only be destroyed.
+  Result<raft::Entry> Next();
+
+ private:
+  Status OpenFile();
+  // Reads the next frame of the open file. It is decrypted only if it has the next entry.
+  Status ReadFrame();
+  Result<std::string> ReadBytes(uint64_t size);
+
+  const Reader* archive_;
+  raft::LogIndex index_;
+  raft::Term term_;
+  LogFile log_;
+  std::unique_ptr<storage::FileReader> file_;
+  uint64_t offset_ = 0;
+  std::vector<raft::Entry> entries_;  // These come from the last frame.
+  size_t next_ = 0;
+};
+
+}  // namespace kiwi::backup

@@ -1,0 +1,300 @@
+#include "backup/restore.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <optional>
+#include <thread>
+#include <utility>
+#include <vector>
+
+#include "backup/reader.h"
+#include "base/hash.h"
+#include "base/log.h"
+#include "keyspace/checkpoint.h"
+#include "keyspace/checkpoint_loader.h"
+#include "keyspace/records.h"
+#include "keyspace/slot_states.h"
+#include "keyspace/write_checksum.h"
+#include "raft/core/confchange.h"
+#include "raft/core/storage.h"
+#include "request/applier.h"
+#include "storage/crypt/sealed_files.h"
+#include "storage/fs/filesystem.h"
+
+namespace kiwi::backup {
+namespace {
+
+Result<std::unique_ptr<storage::Files>> OpenBackupFiles(const std::string& folder,
+                                                        const Keys& keys) {
+  KIWI_ASSIGN_OR_RETURN(auto stored, storage::OpenFiles(folder, nullptr));
+  return storage::WithEncryption(std::move(stored), keys, storage::kBackupBinding);
+}
+
+struct Commands {
+  raft::Envelope envelope;
+  std::string_view records;  // They point into the entry.
+};
+
+// Returns nothing for a membership change or an empty entry.
+Result<std::optional<Commands>> ReadCommands(const raft::Entry& entry) {
+  if (entry.type != raft::EntryType::kNormal || entry.bytes().empty())
+    return std::optional<Commands>();
+  Commands commands{.envelope = {}, .records = entry.bytes()};
+  KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&commands.records, &commands.envelope));
+  return std::optional(std::move(commands));
+}
+
+// Returns the records that the entries after `index` void.
+std::vector<raft::RecordPosition> FindVoided(const Reader& archive, raft::LogIndex index) {
+  std::vector<raft::RecordPosition> voided;
+  // The replay reports damage itself, if it comes that far.
+  (void)archive.ForEachEntry(index + 1, raft::kNoLimit, [&voided](const raft::Entry& entry) {
+    if (const auto position = raft::ReadVoid(entry)) voided.push_back(*position);
+    return Status();
+  });
+  return voided;
+}
+
+// An operator may void a record that the node which served a backup had finished.
+Status CheckNotSpoiled(const Reader& archive, const Backup& backup) {
+  for (const raft::RecordPosition position : FindVoided(archive, backup.index)) {
+    if (position.index > backup.index) continue;
+    return {StatusCode::kCorruption,
+            fmt::format("{} contains the record {}, which was voided later", archive.PathOf(backup),
+                        position.ToString())};
+  }
+  return {};
+}
+
+// Applies the entries after `host` up to the target with the server's applier, and advances `host` to that point. It fails
+// unless it reaches the target, no entry needs more than `feature_level`, and all checksums of writes match.
+// kUnavailable means that the archive is sound, but ends before the target.
+class Replayer {
+ public:
+  Replayer(const Reader& archive, const Target& target, uint64_t feature_level,
+           keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpointer,
+           datadir::CheckpointHost* host)
+      : target_(target),
+        feature_level_(feature_level),
+        end_min_(archive.manifest().backups.back().index),
+        keyspace_(*keyspace),
+        host_(*host),
+        cursor_(&archive, host->meta.index, host->meta.term),
+        applier_(keyspace, checkpointer, nullptr, host->clock) {
+    for (const raft::RecordPosition position : FindVoided(archive, host->meta.index))
+      applier_.Void(position);
+  }
+
+  Status Run() {
+    applier_.watch().Start();
+    while (!reached_) {
+      const raft::RecordPosition next{.index = host_.meta.index + 1, .record = 0};
+      const Result<raft::Entry> entry = cursor_.Next();
+      if (entry.ok()) {
+        KIWI_RETURN_IF_ERROR(Step(*entry));
+        continue;
+      }
+      const bool at_end =
+          entry.status().code() == StatusCode::kNotFound && host_.meta.index >= end_min_;
+      if (target_.position == next || (at_end && target_.empty())) return {};
+      return {at_end ? StatusCode::kUnavailable : entry.status().code(),
+              fmt::format("{}; --until-index {} restores the data as of {}",
+                          entry.status().message(), next.index, FormatUtc(UnixMs(host_.clock)))};
+    }
+    return {};
+  }
+
+ private:
+  Status Step(const raft::Entry& entry) {
+    KIWI_ASSIGN_OR_RETURN(const std::optional<Commands> commands, ReadCommands(entry));
+    const bool last = target_.position && target_.position->index == entry.index;
+    reached_ = last;
+    if (last && target_.position->record == 0) {
+      if (commands) RunClockTo(commands->envelope.time.now_ms);
+      return {};
+    }
+    if (last) KIWI_RETURN_IF_ERROR(SkipFromTarget(commands ? commands->records : ""));
+    if (commands && target_.unix_ms && UnixMs(commands->envelope.time) >= *target_.unix_ms) {
+      reached_ = true;
+      RunClockTo(*target_.unix_ms - commands->envelope.time.unix_offset_ms);
+      return {};
+    }
+    if (commands) KIWI_RETURN_IF_ERROR(Apply(entry, commands->envelope));
+    host_.meta.index = entry.index;
+    host_.meta.term = entry.term;
+    return {};
+  }
+
+  // Keys have aged between the last write and the target.
+  void RunClockTo(int64_t now_ms) { host_.clock.now_ms = std::max(host_.clock.now_ms, now_ms); }
+
+  Status SkipFromTarget(std::string_view records) {
+    const uint64_t count = request::CountRecords(records);
+    const raft::RecordPosition position = *target_.position;
+    if (position.record >= count) {
+      return {StatusCode::kInvalidArgument,
+              fmt::format("the archive has no command {}:{}", position.index, position.record)};
+    }
+    applier_.StopAt(position);
+    return {};
+  }
+
+  Status Apply(const raft::Entry& entry, const raft::Envelope& envelope) {
+    if (const Status s = raft::CheckFeatureLevel(envelope.feature_level, feature_level_); !s.ok())
+      return s.WithContext(fmt::format("entry {}", entry.index));
+    KIWI_RETURN_IF_ERROR(applier_.Apply(entry, {}, MayBlock::kYes));
+    host_.clock = applier_.clock();
+    if (!keyspace_.checksum().history().differs_from_log) return {};
+    return {StatusCode::kCorruption,
+            fmt::format("the replayed writes differ from the checksum in entry {}: restore with "
+                        "the build that wrote the archive, or to an earlier point",
+                        entry.index)};
+  }
+
+  const Target& target_;
+  const uint64_t feature_level_;
+  // The newest backup may be ahead of the stored entries. They must not pass for it if it is unusable.
+  const raft::LogIndex end_min_;
+  keyspace::Keyspace& keyspace_;
+  datadir::CheckpointHost& host_;
+  EntryCursor cursor_;
+  request::Applier applier_;
+  bool reached_ = false;
+};
+
+// Calls `take` with the path of the newest backup before the target. If that backup is unreadable or `take` fails, it
+// logs a warning and tries the next older one. Returns the first error if none is left.
+Status ChooseBackup(const Reader& archive, const Target& target,
+                    FunctionRef<Status(const std::string& path)> take) {
+  Status first_error;
+  const std::vector<Backup>& backups = archive.manifest().backups;
+  for (auto backup = backups.rbegin(); backup != backups.rend(); ++backup) {
+    if (target.position && backup->index >= target.position->index) continue;
+    const Result<datadir::CheckpointHost> host = archive.ReadHost(*backup);
+    if (host.ok() && target.unix_ms && UnixMs(host->clock) >= *target.unix_ms) continue;
+    Status status = host.ok() ? CheckNotSpoiled(archive, *backup) : host.status();
+    if (status.ok()) status = take(archive.PathOf(*backup));
+    if (status.ok()) return {};
+    KIWI_LOG(kWarn, "cannot use a backup of the archive error=\"{}\"", status.message());
+    if (first_error.ok()) first_error = status;
+  }
+  KIWI_RETURN_IF_ERROR(first_error);
+  std::string why = backups.empty() ? "the archive has no backup yet"
+                                    : "the archive has no backup from before that point";
+  for (const std::string& earlier : ListEarlierArchives(archive.dir()))
+    why += "; an earlier generation is in " + earlier;
+  return {StatusCode::kNotFound, why};
+}
+
+}  // namespace
+
+Result<Image> Image::Load(const RestoreSource& source, const Keys& keys, uint64_t feature_level,
+                          Clock* clock) {
+  Image image;
+  KIWI_RETURN_IF_ERROR(
+      source.until.empty() && !storage::IsDirectory(source.path)
+          ? image.LoadBackup(source.path, keys, feature_level).WithContext(source.path)
+          : image.LoadArchive(source, keys, feature_level));
+  raft::EntryTime& time = image.host_.clock;
+  image.unix_ms_ = UnixMs(time);
+  if (source.keep_ttl) {
+    // A start advances the replicated clock to the wall clock minus this offset.
+    time.unix_offset_ms = clock->WallMs() - time.now_ms;
+    image.name_ += " keep-ttl";
+  }
+  return image;
+}
+
+Status Image::LoadBackup(const std::string& path, const Keys& keys, uint64_t feature_level) {
+  if (!storage::IsRegularFile(path)) return {StatusCode::kNotFound, "there is no such file"};
+  KIWI_ASSIGN_OR_RETURN(const auto files, OpenBackupFiles(storage::ParentPath(path), keys));
+  KIWI_ASSIGN_OR_RETURN(const auto file,
+                        keyspace::CheckpointFile::Open(*files, storage::FileName(path)));
+  const keyspace::StoredMeta& meta = file->meta();
+  KIWI_ASSIGN_OR_RETURN(host_, datadir::DecodeCheckpointHost(meta.applied_index, meta.host));
+  KIWI_RETURN_IF_ERROR(
+      raft::CheckFeatureLevel(host_.meta.membership.FeatureLevel(), feature_level));
+  name_ = std::to_string(meta.id);
+  keyspace_ = std::make_unique<keyspace::Keyspace>(meta.options);
+  return keyspace::CheckpointLoader(keyspace_.get(), file.get())
+      .Load(static_cast<int>(std::thread::hardware_concurrency()));
+}
+
+Status Image::LoadArchive(const RestoreSource& source, const Keys& keys, uint64_t feature_level) {
+  if (storage::Exists(source.path + "/shard-1")) {
+    return {StatusCode::kInvalidArgument,
+            source.path + " is a backup of several shards: name one of its files, or restore all " +
+                "with kiwi-ctl recover"};
+  }
+  KIWI_ASSIGN_OR_RETURN(const Reader reader, Reader::Open(source.path, keys));
+  KIWI_RETURN_IF_ERROR(ChooseBackup(reader, source.until, [&](const std::string& path) {
+    return LoadBackup(path, keys, feature_level).WithContext(path);
+  }));
+  KIWI_LOG(kInfo, "replaying the archive path={} backup_index={}", source.path, host_.meta.index);
+  const std::unique_ptr<storage::Files> unused = storage::OpenMemoryFiles();
+  keyspace::Checkpointer checkpointer(keyspace_.get(), unused.get());
+  KIWI_RETURN_IF_ERROR(
+      Replayer(reader, source.until, feature_level, keyspace_.get(), &checkpointer, &host_).Run());
+  // Two restores to the same point may begin with different backups.
+  name_ =
+      fmt::format("{} {}:{} {}", host_.meta.membership.generation, host_.meta.index,
+                  source.until.position ? source.until.position->record : 0, host_.clock.now_ms);
+  return {};
+}
+
+keyspace::Db Image::db(int index) const {
+  return {*keyspace_,
+          index,
+          {.now_ms = host_.clock.now_ms,
+           .unix_offset_ms = host_.clock.unix_offset_ms,
+           .log_index = host_.meta.index}};
+}
+
+void Image::DropSlots(FunctionRef<bool(uint16_t slot)> drops) {
+  for (int index = 0; index < keyspace_->databases(); ++index) {
+    keyspace::Db db(*keyspace_, index, {.log_index = host_.meta.index});  // No key has expired yet.
+    for (uint16_t slot = 0; slot < kSlotCount; ++slot) {
+      if (!drops(slot)) continue;
+      std::vector<std::string> keys;
+      db.ForEachInSlot(slot, [&keys](const keyspace::Object& object) {
+        keys.emplace_back(object.key());
+        return true;
+      });
+      for (const std::string& key : keys) db.Delete(key);
+    }
+  }
+}
+
+void Image::ForgetShard() {
+  for (const auto& [name, text] : keyspace_->records().Freeze()) {
+    if (name.starts_with("shard:")) keyspace_->records().Remove(name);
+  }
+}
+
+void Image::MakeClone() {
+  DropSlots([this](uint16_t slot) { return keyspace_->slots().hides(slot); });
+  ForgetShard();
+  // Nodes that have restored the same data recognise that by the generation.
+  host_.meta.membership.cluster_id = 0;
+  host_.meta.membership.generation = Checksum64(name_);
+}
+
+Status Image::Save(const std::string& path, const Keys& keys) {
+  const std::string folder = path + storage::kPartialSuffix;
+  KIWI_ASSIGN_OR_RETURN(const auto files, OpenBackupFiles(folder, keys));
+  keyspace::Checkpointer checkpointer(keyspace_.get(), files.get());
+  {
+    const keyspace::StripeLock lock(*keyspace_, keyspace::StripeSet::All(),
+                                    keyspace::LockMode::kExclusive);
+    keyspace_->checksum().Restart(host_.meta.index);  // The data may have changed outside the log.
+    checkpointer.Begin(
+        {.applied_index = host_.meta.index, .host = datadir::EncodeCheckpointHost(host_)});
+  }
+  Status status = checkpointer.Run();
+  if (status.ok()) status = storage::Move(folder + "/" + keyspace::kCheckpointName, path);
+  (void)storage::RemoveAll(folder);
+  return status;
+}
+
+}  // namespace kiwi::backup

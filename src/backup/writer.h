@@ -1,0 +1,55 @@
+// Changes an archive. Each change is durable at return, and a crash at any moment leaves a valid archive.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+
+#include "backup/manifest.h"
+#include "base/status.h"
+#include "storage/fs/directory_lock.h"
+#include "storage/fs/files.h"
+
+namespace kiwi::backup {
+
+// The class is not thread-safe. After an error it may only be destroyed.
+class Writer {
+ public:
+  // Creates the directory if it is missing, and locks it. Returns kBusy if another writer has the lock.
+  static Result<std::unique_ptr<Writer>> Open(const std::string& dir);
+
+  const Manifest& manifest() const { return manifest_; }
+
+  // Makes this the archive of the group, unless it is. The files of an earlier generation move to a subfolder; the next
+  // call completes a move that a crash has interrupted. Returns kConfig for another cluster or shard, and kBusy for a
+  // generation that has ended.
+  Status Follow(const raft::Membership& group);
+  // Lets the next frame begin behind `index`. Call this for a new archive, and to leave a gap.
+  // A power cut may still take that entry from the cluster, so only the next frame or backup stores it.
+  void ContinueAt(raft::LogIndex index);
+  // Stores a result of EncodeFrame. Returns kConfig unless it continues the history of the archive.
+  Status Append(std::string_view bytes);
+
+  // The caller puts a durable backup here, and then calls AddBackup.
+  std::string NewBackupPath() const;
+  Status AddBackup(const Backup& backup);
+  // Removes the files that no restore to `unix_ms` or a later time needs.
+  Status ExpireBefore(int64_t unix_ms);
+
+ private:
+  explicit Writer(std::string dir) : dir_(std::move(dir)) {}
+  // Stores what ContinueAt has set, so that a new archive has its manifest before its first file.
+  Status StorePosition();
+  Status BeginLogFile();
+  Status RemoveUnlistedFiles();
+
+  const std::string dir_;
+  std::unique_ptr<storage::Files> files_;
+  std::unique_ptr<storage::DirectoryLock> lock_;
+  Manifest manifest_;
+  // If this is null, the next frame begins a new file. So no frame follows the remains of a crash.
+  std::unique_ptr<storage::FileWriter> log_;
+};
+
+}  // namespace kiwi::backup

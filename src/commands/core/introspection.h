@@ -1,0 +1,28 @@
+// COMMAND, which describes the command table to clients and to redis-cli.
+#pragma once
+
+#include <string_view>
+#include <vector>
+
+#include "commands/core/command.h"
+
+namespace kiwi::commands {
+
+// Describes one argument as COMMAND DOCS does. The texts are constants.
+struct ArgumentDoc {
+  std::string_view name;
+  std::string_view type;   // This is "key", "integer", "pure-token", "oneof", "block" and so on.
+  std::string_view token;  // This word precedes the argument, unless it is empty.
+  bool optional = false;
+  bool multiple = false;
+  bool multiple_token = false;     // Each repetition has the token.
+  std::vector<ArgumentDoc> parts;  // A block and a oneof have parts.
+};
+
+// Parses a CommandDocs::syntax, which must outlive the result.
+std::vector<ArgumentDoc> ParseSyntax(std::string_view syntax);
+
+// Returns false for the commands that only the server proposes, and for those that rename-command hides.
+bool IsPublic(const Command& command);
+
+}  // namespace kiwi::commands

@@ -1,0 +1,71 @@
+// Helpers for Kiwi's own commands for operators: RAFT.* and SHARD.
+#pragma once
+
+#include <concepts>
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/address.h"
+#include "base/status.h"
+#include "commands/core/command.h"
+#include "protocol/reply_writer.h"
+
+namespace kiwi::commands {
+
+// These commands may wait, and so run on workers. They need data, which a removed node still has.
+inline constexpr uint32_t kWithData = kAdmin | kNoScript | kNoAsyncLoading | kNoMulti | kStale;
+// These commands answer from memory.
+inline constexpr uint32_t kAtOnce = kLoading | kStale | kNoScript;
+
+inline constexpr std::string_view kReplicated = "Waits until the change is replicated";
+
+// Accepts host:port and [::1]:port. Returns false after writing an error.
+inline bool AddressArg(Context& ctx, std::string_view text, Address* address) {
+  const Result<Address> parsed = ParseAddress(text);
+  if (parsed.ok()) *address = *parsed;
+  if (!parsed.ok()) ctx.reply.Error("ERR an address must have the form host:port");
+  return parsed.ok();
+}
+
+// OK, or an error whose code tells what to do: ask the leader, try again, or look what happened.
+inline void ReplyChange(Context& ctx, const Status& status) {
+  if (status.ok()) return ctx.reply.Ok();
+  std::string_view code = "ERR ";
+  if (status.code() == StatusCode::kNotLeader) code = "NOTLEADER ";
+  if (status.code() == StatusCode::kBusy) code = "TRYAGAIN ";
+  if (status.code() == StatusCode::kAborted) code = "UNKNOWN ";
+  ctx.reply.Error(std::string(code) + std::string(status.message()));
+}
+
+class MapEntry {
+ public:
+  // `name` must outlive the entry.
+  MapEntry(std::string_view name, std::string_view text) : name_(name), text_(text) {}
+  MapEntry(std::string_view name, std::integral auto number)
+      : name_(name), number_(static_cast<int64_t>(number)), is_number_(true) {}
+
+  std::string Text(char separator) const {
+    return std::string(name_) + separator + (is_number_ ? std::to_string(number_) : text_);
+  }
+  void Write(protocol::ReplyWriter& reply) const {
+    reply.Bulk(name_);
+    is_number_ ? reply.Integer(number_) : reply.Bulk(text_);
+  }
+
+ private:
+  std::string_view name_;
+  std::string text_;
+  int64_t number_ = 0;
+  bool is_number_ = false;
+};
+
+// The caller writes `further` names and values afterwards.
+inline void ReplyMap(protocol::ReplyWriter& reply, const std::vector<MapEntry>& entries,
+                     size_t further = 0) {
+  reply.Map(entries.size() + further);
+  for (const MapEntry& entry : entries) entry.Write(reply);
+}
+
+}  // namespace kiwi::commands

@@ -1,0 +1,84 @@
+// Channels and subscriptions as commands see them.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "commands/core/command.h"
+
+namespace kiwi::commands {
+
+// What a client may subscribe to.
+enum class SubscriptionKind : uint8_t { kChannel, kPattern, kShardChannel };
+inline constexpr size_t kSubscriptionKinds = 3;
+
+// The subscriptions of one connection. Used by the thread that executes its commands.
+class SubscriptionsView {
+ public:
+  virtual ~SubscriptionsView() = default;
+
+  virtual void Subscribe(SubscriptionKind kind, std::string_view name) = 0;
+  virtual void Unsubscribe(SubscriptionKind kind, std::string_view name) = 0;
+  virtual std::vector<std::string> Names(SubscriptionKind kind) const = 0;
+  virtual size_t Count(SubscriptionKind kind) const = 0;
+  // Writes the messages that have arrived and were not sent yet. Call this before a reply behind which
+  // the client expects no more of them, but not inside a transaction, where they follow its reply.
+  virtual void WriteArrived(protocol::ReplyWriter& reply) = 0;
+  // From now on the client is sent all commands that this node executes. False: it is already.
+  virtual bool Monitor() = 0;
+
+  size_t total() const {
+    return Count(SubscriptionKind::kChannel) + Count(SubscriptionKind::kPattern) +
+           Count(SubscriptionKind::kShardChannel);
+  }
+};
+
+// The channels of the cluster. Without cluster-enabled all stats cover all nodes; those of the others
+// may be some milliseconds old. With it they cover this node, as in a Redis Cluster. Thread-safe.
+class PubsubView {
+ public:
+  virtual ~PubsubView() = default;
+
+  // Sends a message to the subscribers on all nodes, and returns how many there are. kind: kChannel
+  // (which patterns match as well) or kShardChannel.
+  virtual uint64_t Publish(SubscriptionKind kind, std::string_view channel,
+                           std::string_view message) = 0;
+  // Returns a number that stands for all messages that this node has sent so far, or 0 if it has no peers. A
+  // message in the log that names it is delivered behind them on every node.
+  virtual uint64_t Barrier() = 0;
+  // Returns the number that Publish would return, and sends nothing.
+  virtual uint64_t Receivers(SubscriptionKind kind, std::string_view channel) const = 0;
+  virtual bool AnySubscribers() const = 0;
+  // Names with at least one subscriber that match the glob pattern; empty: all.
+  virtual std::vector<std::string> Names(SubscriptionKind kind, std::string_view pattern) const = 0;
+  virtual uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const = 0;
+};
+
+// --- PUBLISH and SPUBLISH in the log ---
+//
+// Messages usually travel beside the log, but those of scripts go through it. A transaction that has both kinds logs all
+// of its messages, so that they keep their order.
+
+inline constexpr std::string_view kLoggedPublish = "_publish";
+inline constexpr std::string_view kLoggedShardChannel = "shard";
+
+// Returns the kind of channel of a command with Special::kPublish. Only a shard channel counts as a key.
+inline SubscriptionKind PublishedKind(const Command& command) {
+  return command.spec->keys.first != 0 ? SubscriptionKind::kShardChannel
+                                       : SubscriptionKind::kChannel;
+}
+
+// Returns the arguments for the log. They point into the parameters. `receivers` is the reply and `barrier` the
+// result of PubsubView::Barrier, both in decimal.
+inline std::vector<std::string_view> LoggedPublishArgs(const Command& command, Args args,
+                                                       std::string_view receivers,
+                                                       std::string_view barrier) {
+  const bool sharded = PublishedKind(command) == SubscriptionKind::kShardChannel;
+  return {kLoggedPublish, sharded ? kLoggedShardChannel : "channel", args[1], args[2], receivers,
+          barrier};
+}
+
+}  // namespace kiwi::commands

@@ -1,0 +1,106 @@
+// Gives handlers access to the server. The classes are only declared here: a feature's commands live in its own folder,
+// and include what they use.
+#pragma once
+
+#include <functional>
+#include <span>
+#include <string>
+#include <string_view>
+
+#include "base/clock.h"
+#include "base/function_ref.h"
+#include "base/status.h"
+#include "commands/core/cluster_state.h"
+#include "keyspace/keyspace.h"
+
+namespace kiwi {
+
+namespace acl {
+class AclUsers;
+class AuditLog;
+}  // namespace acl
+namespace backup {
+struct Backups;
+}
+namespace config {
+class Config;
+}
+namespace connection {
+class ClientRegistry;
+}
+namespace membership {
+struct Services;
+}
+namespace replication {
+class DataFileMaker;
+}
+namespace request {
+struct RequestPath;
+}
+namespace server {
+struct Components;
+class Faults;
+}  // namespace server
+namespace shard {
+class Sharding;
+}
+namespace tls {
+class Store;
+}
+
+}  // namespace kiwi
+
+namespace kiwi::commands {
+
+class DiagnosticsView;
+class PubsubView;
+class SharedView;
+
+// The replicated data, for commands that declare no keys, such as DEBUG DIGEST and ACL SETUSER. Implementations are
+// thread-safe.
+class KeyspaceView {
+ public:
+  virtual ~KeyspaceView() = default;
+  // Runs `read` on database `db` under shared locks of `stripes`. It takes no locks if the calling
+  // thread already holds stripes, as it does in a transaction.
+  virtual void Read(int db, keyspace::StripeSet stripes, FunctionRef<void(keyspace::Db&)> read) = 0;
+  // Executes a write on database `db`, blocks until it is durable, and returns its RESP2 reply.
+  // Inside a transaction it does nothing and returns an empty string.
+  virtual std::string Write(int db, std::span<const std::string_view> args) = 0;
+  // Blocks until this node has applied every write that any node acknowledged before the call.
+  // Returns kBusy if no leader confirms that in time.
+  virtual Status CatchUp() = 0;
+  // Returns the index of the last log entry that is visible to reads.
+  virtual uint64_t AppliedIndex() = 0;
+};
+
+// The objects are thread-safe and outlive every command. The view does not own them.
+struct ServerView {
+  Clock* clock = nullptr;  // The machine's clock, not the replicated one.
+  bool cluster_enabled = false;
+  config::Config* config = nullptr;
+  const tls::Store* tls = nullptr;
+  acl::AclUsers* users = nullptr;
+  acl::AuditLog* audit = nullptr;
+  connection::ClientRegistry* clients = nullptr;
+  replication::DataFileMaker* data_files = nullptr;
+  request::RequestPath* path = nullptr;
+  membership::Services* membership = nullptr;
+  backup::Backups* backups = nullptr;
+  shard::Sharding* sharding = nullptr;  // Null on a node that cannot be part of a shard.
+  server::Faults* faults = nullptr;     // Null unless fault.enabled was set at startup.
+  server::Components* components = nullptr;
+
+  // For the lower folders, which cannot include the classes behind these.
+  KeyspaceView* keyspace = nullptr;
+  PubsubView* pubsub = nullptr;
+  SharedView* shared = nullptr;  // Null if `sharding` is.
+  DiagnosticsView* diagnostics = nullptr;
+  std::function<ClusterState()> describe_cluster = {};
+  std::function<void()> before_deferred_reply = {};  // Blocks during DEBUG PAUSE-READS.
+  // ACL LOAD and ACL SAVE. Their error messages are meant for the client.
+  std::function<Status()> load_users = {};
+  std::function<Status()> save_users = {};
+};
+
+}  // namespace kiwi::commands

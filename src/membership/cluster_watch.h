@@ -1,0 +1,99 @@
+// Passes changes in the cluster on to the clients of this node.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <string>
+
+#include "base/clock.h"
+#include "base/mutex.h"
+#include "connection/client_registry.h"
+#include "membership/identity_service.h"
+#include "membership/local_node.h"
+#include "membership/roster.h"
+#include "pubsub/pubsub.h"
+#include "raft/node/node.h"
+#include "replication/feed.h"
+#include "request/admission.h"
+#include "request/breaker.h"
+#include "request/dispatcher.h"
+#include "sentinel/service.h"
+
+namespace kiwi::membership {
+
+// Opens and closes the client gate, announces new leaders, and enforces min-replicas-to-write. It also hands over a shard
+// that this node cannot serve.
+//
+// The first net loop calls Tick. One thread at a time calls UpdateGate. Any thread may call
+// SetMinReplicas.
+class ClusterWatch {
+ public:
+  // The collaborators must outlive every call.
+  ClusterWatch(Roster* roster, request::Dispatcher* dispatcher, request::Admission* admission,
+               pubsub::Pubsub* pubsub, sentinel::SentinelService* sentinel,
+               replication::ReplicationFeed* feed, IdentityService* identity, const LocalNode& own);
+
+  // Runs the periodic work of the cluster and the roster, and reacts to their changes.
+  void Tick();
+  // Closes the gate of a node that lacks cluster mode, until it restarts. Any thread may call it.
+  void RefuseAsShard() const;
+  // Opens the gate once this node has its cluster's data. If the node was removed, it closes the
+  // gate permanently and fails the requests that wait for the cluster.
+  void UpdateGate();
+  // Refuses writes while fewer than `count` other nodes and replicas are reachable. The node must
+  // have started.
+  void SetMinReplicas(int64_t count);
+
+ private:
+  void CountReplicas() KIWI_REQUIRES(replicas_mu_);
+  // A node that lacks the options of a shard can store and vote, but as the leader it would serve nobody.
+  void HandOverShard();
+  // Sentinel clients may subscribe on any node, so each node tells only its own clients.
+  void AnnounceLeader(const LeaderChange& change);
+
+  Roster* const roster_;
+  request::Dispatcher* const dispatcher_;
+  request::Admission* const admission_;
+  pubsub::Pubsub* const pubsub_;
+  sentinel::SentinelService* const sentinel_;
+  replication::ReplicationFeed* const feed_;
+  IdentityService* const identity_;
+  const LocalNode own_;
+  // Held until a count takes effect, so that a verdict on the old minimum cannot follow that on the new one.
+  Mutex replicas_mu_;
+  int64_t min_replicas_ KIWI_GUARDED_BY(replicas_mu_) = 0;
+  // Only HandOverShard uses these two fields. The time is monotonic.
+  int64_t next_handover_ns_ = 0;
+  size_t handovers_ = 0;
+};
+
+// Notices when this node has lost its cluster, and tells the clients that only listen.
+//
+// Subscribers, Redis replicas, and tracking or blocked clients send no request that could fail. They would miss messages and jobs, and
+// serve stale caches for ever, so they are disconnected, which makes them drop their caches and look for another node.
+// The watch also tells the circuit breaker of every time without a leader.
+//
+// The class is not thread-safe.
+class IsolationWatch {
+ public:
+  // The collaborators must outlive every call.
+  IsolationWatch(const raft::Node* node, connection::ClientRegistry* clients,
+                 request::Breaker* breaker, Clock* clock)
+      : node_(node),
+        clients_(clients),
+        breaker_(breaker),
+        clock_(clock),
+        connected_ns_(clock->MonotonicNs()) {}
+
+  // Call this several times a second.
+  void Tick();
+
+ private:
+  const raft::Node* const node_;
+  connection::ClientRegistry* const clients_;
+  request::Breaker* const breaker_;
+  Clock* const clock_;
+  int64_t connected_ns_;  // At this time the node last knew a leader, or last closed its listeners.
+};
+
+}  // namespace kiwi::membership

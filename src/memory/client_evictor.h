@@ -1,0 +1,37 @@
+// Enforces maxmemory-clients by closing the clients that hold the most memory.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+
+#include "connection/client_registry.h"
+#include "connection/client_settings.h"
+#include "request/maxmemory.h"
+#include "request/stats.h"
+
+namespace kiwi::memory {
+
+// The class is thread-safe.
+class ClientEvictor {
+ public:
+  // The collaborators must outlive every call.
+  ClientEvictor(connection::ClientRegistry* registry, connection::ClientSettings* settings,
+                const request::MemoryLimiter* memory, request::Stats* stats)
+      : registry_(registry), settings_(settings), memory_(memory), stats_(stats) {}
+
+  // `amount` is in bytes, or in percent of maxmemory. 0 means no limit.
+  void SetLimit(int64_t amount, bool percent);
+  void RunCycle();
+
+ private:
+  // Gives the sessions the limit in bytes, so that no commit's replies exceed it between two cycles.
+  void PublishLimit();
+
+  connection::ClientRegistry* const registry_;
+  connection::ClientSettings* const settings_;
+  const request::MemoryLimiter* const memory_;
+  request::Stats* const stats_;
+  std::atomic<int64_t> limit_{0};  // A percentage is stored as a negative number.
+};
+
+}  // namespace kiwi::memory

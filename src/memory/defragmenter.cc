@@ -1,0 +1,81 @@
+#include "memory/defragmenter.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "memory/usage.h"
+
+namespace kiwi::memory {
+namespace {
+
+int64_t WastedBytes(const AllocatorStats& memory) {
+  return static_cast<int64_t>(memory.active - std::min(memory.active, memory.allocated));
+}
+
+// Returns 0 if too little is wasted.
+int64_t CorePercent(const Defragmenter::Options& options, const AllocatorStats& memory) {
+  const int64_t wasted = WastedBytes(memory);
+  const int64_t above =
+      wasted * 100 / static_cast<int64_t>(memory.allocated + 1) - options.threshold_lower;
+  if (wasted < options.ignore_bytes || above < 0) return 0;
+  const int64_t span = std::max<int64_t>(options.threshold_upper - options.threshold_lower, 1);
+  return options.cycle_min +
+         std::max<int64_t>(options.cycle_max - options.cycle_min, 0) * std::min(above, span) / span;
+}
+
+}  // namespace
+
+Defragmenter::Defragmenter(request::Engine* engine, runtime::PriorityChannel* channel, Clock* clock)
+    : engine_(*engine),
+      clock_(*clock),
+      task_(channel, runtime::Priority::kLow, runtime::Affinity::kWorkerOnly,
+            [this](runtime::UniqueTask& task) {
+              Step();
+              task.Rearm();
+              if (budget_ns_ > 0) task.Schedule();
+            }) {}
+
+void Defragmenter::SetOptions(const Options& options) {
+  MutexLock lock(mu_);
+  options_ = options;
+}
+
+void Defragmenter::Tick(int64_t period_ns) {
+  {
+    MutexLock lock(mu_);
+    const AllocatorStats memory = options_.enabled ? ReadAllocator() : AllocatorStats();
+    const int64_t wasted = WastedBytes(memory);
+    stubborn_wasted_ = std::min(stubborn_wasted_, wasted);
+    percent_ = wasted > stubborn_wasted_ + stubborn_wasted_ / 8 ? CorePercent(options_, memory) : 0;
+    if (percent_ != 0 && walk_wasted_ < 0) walk_wasted_ = wasted;
+  }
+  budget_ns_ = period_ns * percent_ / 100;
+  if (percent_ != 0) task_.Schedule();
+}
+
+// Some waste lies between allocations that cannot move.
+void Defragmenter::EndWalk() {
+  const int64_t wasted = WastedBytes(ReadAllocator());
+  MutexLock lock(mu_);
+  const int64_t before = std::exchange(walk_wasted_, -1);
+  // A walk that gains less than 1/32 starts a rest. Waste that arose during it is not stubborn.
+  stubborn_wasted_ =
+      wasted > before - before / 32 ? std::max<int64_t>(std::min(before, wasted), 0) : 0;
+  budget_ns_ = 0;
+}
+
+void Defragmenter::Step() {
+  const int64_t begin_ns = clock_.MonotonicNs();
+  bool more = true;
+  engine_.node().applier().TryBetweenEntries([&] {
+    more = cursor_.Step(engine_.keyspace(), [this](void* block, size_t size) {
+      void* const moved = MoveIfSparse(block, size);
+      if (moved != block) hits_.fetch_add(1, std::memory_order_relaxed);
+      return moved;
+    });
+  });
+  if (!more) EndWalk();
+  budget_ns_ -= clock_.MonotonicNs() - begin_ns;
+}
+
+}  // namespace kiwi::memory

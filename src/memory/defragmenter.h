@@ -1,0 +1,60 @@
+// Implements activedefrag: moves keys and values out of sparse slabs, so that the allocator can return those
+// to the system. It changes no data, so each node does it on its own.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+
+#include "base/clock.h"
+#include "base/mutex.h"
+#include "keyspace/defrag_cursor.h"
+#include "request/engine.h"
+#include "runtime/unique_task.h"
+
+namespace kiwi::memory {
+
+// The class is thread-safe. No method waits.
+class Defragmenter {
+ public:
+  // The options active-defrag-*. The thresholds are in percent of the allocated memory, the cycles in percent of a core.
+  struct Options {
+    bool enabled = false;
+    int64_t ignore_bytes = 0;
+    int64_t threshold_lower = 0;
+    int64_t threshold_upper = 0;
+    int64_t cycle_min = 0;
+    int64_t cycle_max = 0;
+  };
+
+  // The collaborators must outlive every call.
+  Defragmenter(request::Engine* engine, runtime::PriorityChannel* channel, Clock* clock);
+
+  void SetOptions(const Options& options) KIWI_EXCLUDES(mu_);
+  // Lets a worker spend a share of the next `period_ns`, if enough memory is wasted. One thread calls it.
+  void Tick(int64_t period_ns) KIWI_EXCLUDES(mu_);
+
+  // Returns the present share of a core in percent.
+  int64_t percent() const { return percent_; }
+  // Returns the number of allocations that were moved.
+  uint64_t hits() const { return hits_; }
+
+ private:
+  void Step() KIWI_EXCLUDES(mu_);
+  void EndWalk() KIWI_EXCLUDES(mu_);
+
+  request::Engine& engine_;
+  Clock& clock_;
+  runtime::UniqueTask task_;
+  Mutex mu_;
+  Options options_ KIWI_GUARDED_BY(mu_);
+  // The wasted bytes when the present walk began, or -1 between walks.
+  int64_t walk_wasted_ KIWI_GUARDED_BY(mu_) = -1;
+  // The least wasted bytes since a walk that gained nothing, or else 0. The next walk waits until more is wasted.
+  int64_t stubborn_wasted_ KIWI_GUARDED_BY(mu_) = 0;
+  keyspace::DefragCursor cursor_;  // Only the task uses it.
+  std::atomic<int64_t> budget_ns_{0};
+  std::atomic<int64_t> percent_{0};
+  std::atomic<uint64_t> hits_{0};
+};
+
+}  // namespace kiwi::memory

@@ -1,0 +1,174 @@
+#include "memory/reclaimer.h"
+
+#include <algorithm>
+#include <unordered_map>
+#include <utility>
+
+#include "commands/core/expiry_args.h"
+#include "keyspace/body.h"
+#include "keyspace/uploads.h"
+#include "request/internal_write.h"
+#include "request/thread_state.h"
+#include "request/upload.h"
+
+namespace kiwi::memory {
+namespace {
+
+// A round takes this many expired keys and fields, so a client's write waits a few milliseconds for it at most.
+constexpr size_t kRoundSize = 8192;
+constexpr size_t kRecordKeysMax = 256;
+constexpr size_t kRecordBytesMax = 1 << 20;
+
+// Estimates what the removals free. The caller holds the stripes of the keys.
+uint64_t BytesOf(keyspace::Keyspace& keyspace,
+                 std::span<const keyspace::Keyspace::ExpiredKey> expired) {
+  const keyspace::AccessContext before_expiry{.now_ms = 0};
+  uint64_t bytes = 0;
+  for (const auto& key : expired) {
+    const keyspace::Object* const object =
+        keyspace::Db(keyspace, key.db, before_expiry).FindNoTouch(key.key);
+    if (object == nullptr) continue;
+    bytes += key.fields == 0 ? object->memory_bytes()
+                             : object->memory_bytes() / object->body()->size() * key.fields;
+  }
+  return bytes;
+}
+
+}  // namespace
+
+// Each write of the round holds a reference, so it ends when the last one is applied or has failed.
+struct Reclaimer::Round {
+  explicit Round(Reclaimer* reclaimer) : owner(*reclaimer) {}
+  ~Round() {
+    // Without progress, another round would only fill the log.
+    if (!more || !progress || owner.paused_() || !owner.task_.Schedule()) owner.busy_ = false;
+  }
+
+  void Note(const request::WriteResult& reply) {
+    if (reply.ok() && reply->count != 0) progress = true;
+  }
+
+  Reclaimer& owner;
+  bool more = false;
+  uint64_t expired_bytes = 0;  // Only a round that evicts counts them.
+  std::atomic<bool> progress{false};
+};
+
+Reclaimer::Reclaimer(request::Engine* engine, request::ReadPath* reads, request::Evictor* evictor,
+                     runtime::PriorityChannel* channel, std::function<bool()> paused)
+    : node_(engine->node()),
+      keyspace_(engine->keyspace()),
+      reads_(*reads),
+      evictor_(*evictor),
+      paused_(std::move(paused)),
+      task_(channel, runtime::Priority::kHigh, runtime::Affinity::kWorkerOnly,
+            [this](runtime::UniqueTask& task) {
+              task.Rearm();
+              Run();
+            }) {}
+
+void Reclaimer::Tick() {
+  if (paused_()) return;
+  if (!node_.is_leader() || node_.storage_failed()) return reads_.NoneExpiredLeft();
+  if (evictor_.OverLimit()) return Wake();
+  if (busy_.exchange(true)) return;
+  evicts_ = false;
+  Run();
+}
+
+void Reclaimer::Wake() {
+  if (busy_.load(std::memory_order_relaxed) || paused_() || busy_.exchange(true)) return;
+  evicts_ = true;
+  task_.Schedule();
+}
+
+void Reclaimer::Run() {
+  const auto round = std::make_shared<Round>(this);
+  if (paused_() || node_.storage_failed()) return;
+  round->more = expires_ && node_.is_leader() && Expire(round);
+  // Live keys stay while dead ones are left to take.
+  if (evicts_ && !round->more)
+    round->more = evictor_.EvictAhead(
+        round->expired_bytes, [round](const request::WriteResult& reply) { round->Note(reply); });
+  node_.Kick(request::ThreadMayBlock());  // All proposals share one sync.
+}
+
+bool Reclaimer::Expire(const RoundRef& round) {
+  const int64_t now_ms = node_.running_clock().WallMs();  // The applier checks the time again.
+  if (node_.proposer().holds_bulk()) bulk_held_ms_ = now_ms;
+  const bool pieces_may_come =
+      now_ms - bulk_held_ms_ > keyspace::Uploads::kPatienceMs && node_.ReadAllowed();
+  std::vector<keyspace::Keyspace::ExpiredKey> expired;
+  std::vector<std::string> abandoned;
+  size_t taken = 0;
+  bool skipped = false;
+  for (int i = 0; i < keyspace::kStripeCount && taken < kRoundSize; ++i) {
+    const int stripe = std::exchange(next_stripe_, (next_stripe_ + 1) % keyspace::kStripeCount);
+    expired.clear();
+    {
+      const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::Of(stripe),
+                                      keyspace::LockMode::kSharedBriefly,
+                                      request::ThreadMayBlock());
+      skipped = skipped || !lock.held();
+      if (!lock.held()) continue;
+      keyspace_.CollectExpired(stripe, now_ms, kRoundSize - taken, &expired);
+      if (evicts_) round->expired_bytes += BytesOf(keyspace_, expired);
+      if (pieces_may_come) keyspace_.uploads().FindAbandoned(stripe, now_ms, &abandoned);
+    }
+    for (const auto& key : expired) taken += std::max<size_t>(key.fields, 1);
+    const auto hashes =
+        std::ranges::stable_partition(expired, [](const auto& key) { return key.fields == 0; });
+    ProposeKeys({expired.begin(), hashes.begin()}, round);
+    ProposeFields(hashes, round);
+  }
+  if (taken == 0 && !skipped) reads_.NoneExpiredLeft();
+  for (const std::string& id : abandoned) request::Upload::Drop(node_, id);
+  return taken >= kRoundSize;
+}
+
+void Reclaimer::ProposeKeys(std::span<keyspace::Keyspace::ExpiredKey> expired,
+                            const RoundRef& round) {
+  std::unordered_map<int, std::vector<std::string>> by_db;
+  size_t bytes = 0;
+  for (auto& key : expired) {
+    auto& args = by_db[key.db];
+    if (args.empty()) args.emplace_back(commands::kExpireCommand);
+    bytes += key.key.size();
+    args.push_back(std::move(key.key));
+    if (bytes < kRecordBytesMax && args.size() <= kRecordKeysMax) continue;
+    for (const auto& [db, full] : std::exchange(by_db, {})) Propose(db, full, round);
+    bytes = 0;
+  }
+  for (const auto& [db, args] : by_db) Propose(db, args, round);
+}
+
+void Reclaimer::ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey> hashes,
+                              const RoundRef& round) {
+  struct Write {
+    std::vector<std::string> args = {std::string(commands::kExpireFieldsCommand)};
+    size_t room = commands::kExpiredFieldsMax;
+  };
+  std::unordered_map<int, Write> by_db;
+  size_t bytes = 0;
+  for (const auto& hash : hashes) {
+    for (size_t left = hash.fields; left > 0 && bytes < kRecordBytesMax; bytes += hash.key.size()) {
+      Write& write = by_db[hash.db];
+      const size_t taken = std::min(left, write.room);
+      write.args.push_back(hash.key);
+      write.room -= taken;
+      left -= taken;
+      if (write.room > 0) continue;
+      Propose(hash.db, write.args, round);
+      by_db.erase(hash.db);
+    }
+  }
+  for (const auto& [db, write] : by_db) Propose(db, write.args, round);
+}
+
+void Reclaimer::Propose(int db, const std::vector<std::string>& args, const RoundRef& round) {
+  request::InternalWrite::Propose(
+      node_, runtime::Priority::kNormal, db, args,
+      [round](const request::WriteResult& reply) { round->Note(reply); });
+}
+
+}  // namespace kiwi::memory

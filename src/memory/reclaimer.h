@@ -1,0 +1,61 @@
+// Removes expired keys and fields, evicts ahead of need, and drops abandoned uploads (decision 024). The removals go
+// through the log, so all nodes agree.
+//
+// It works in rounds of bounded size. While more is owed, the next round begins as soon as the last one is applied.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "request/engine.h"
+#include "request/maxmemory.h"
+#include "request/read_path.h"
+#include "runtime/unique_task.h"
+
+namespace kiwi::memory {
+
+// The class is thread-safe. No method waits.
+class Reclaimer {
+ public:
+  // The collaborators must outlive every call. No round begins while `paused` returns true.
+  Reclaimer(request::Engine* engine, request::ReadPath* reads, request::Evictor* evictor,
+            runtime::PriorityChannel* channel, std::function<bool()> paused);
+
+  // Begins a round on the leader, unless one is under way. Call it ten times a second.
+  void Tick();
+  // Has a worker evict, because a write that this node has admitted nears maxmemory.
+  void Wake();
+  void SetActiveExpire(bool on) { expires_ = on; }
+
+ private:
+  struct Round;
+  using RoundRef = std::shared_ptr<Round>;
+
+  void Run();
+  // Returns true if the round has had no room for all that is due.
+  bool Expire(const RoundRef& round);
+  // Moves the names out of `expired`, into writes of bounded size for each database.
+  void ProposeKeys(std::span<keyspace::Keyspace::ExpiredKey> expired, const RoundRef& round);
+  // Proposes as many writes as the expired fields of these hashes need.
+  void ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey> hashes, const RoundRef& round);
+  void Propose(int db, const std::vector<std::string>& args, const RoundRef& round);
+
+  raft::Node& node_;
+  keyspace::Keyspace& keyspace_;
+  request::ReadPath& reads_;
+  request::Evictor& evictor_;
+  const std::function<bool()> paused_;
+  runtime::UniqueTask task_;
+  std::atomic<bool> expires_{true};
+  std::atomic<bool> busy_{false};  // A round is queued or under way, and owns the following fields.
+  bool evicts_ = false;
+  int next_stripe_ = 0;
+  int64_t bulk_held_ms_ = 0;  // The last time at which the log held back pieces of uploads.
+};
+
+}  // namespace kiwi::memory

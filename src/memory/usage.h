@@ -1,0 +1,36 @@
+// Measures the memory of the process and of the machine.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <string>
+
+namespace kiwi::memory {
+
+struct AllocatorStats {
+  std::string name;        // "jemalloc-5.3.0" or "libc"
+  uint64_t allocated = 0;  // bytes in use by the program
+  uint64_t active = 0;     // bytes in pages that hold any of them
+  uint64_t resident = 0;   // bytes of physical memory held
+};
+
+AllocatorStats ReadAllocator();
+// A report for people; empty when the allocator has none.
+std::string ReadAllocatorReport();
+// Moves a block of malloc out of a slab that is less than three quarters full, and returns where it is now.
+void* MoveIfSparse(void* block, size_t size);
+// Starts the allocator's background threads again, which a forked process has lost.
+void RestartAllocatorThreads();
+
+// Returns the size of this process's pages in RAM.
+uint64_t ResidentBytes();
+// Returns the size of the machine's RAM.
+uint64_t PhysicalBytes();
+// Returns how much RAM the machine can give to processes without swapping, or nullopt if that is unknown.
+std::optional<uint64_t> AvailableBytes();
+// Returns the lowest memory limit of this process's control group and its ancestors, in bytes, or nullopt if
+// there is none. Containers and systemd units set such limits. /proc and /sys are looked up below `root`.
+std::optional<uint64_t> CgroupLimitBytes(const std::string& root = "");
+
+}  // namespace kiwi::memory

@@ -1,0 +1,748 @@
+// The commands that act on sessions: CLIENT, WAIT, and MULTI with its relatives.
+
+#include <algorithm>
+#include <array>
+#include <functional>
+#include <limits>
+#include <map>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "acl/users.h"
+#include "base/numbers.h"
+#include "base/text.h"
+#include "base/trace.h"
+#include "commands/core/args.h"
+#include "commands/core/client_info.h"
+#include "commands/core/server_view.h"
+#include "commands/core/session_view.h"
+#include "commands/core/spec.h"
+#include "commands/core/tracking_view.h"
+#include "connection/client_registry.h"
+#include "request/request_path.h"
+
+namespace kiwi::commands {
+namespace {
+
+int64_t MonotonicMs(Context& ctx) { return ctx.server->clock->MonotonicNs() / 1'000'000; }
+
+// --- CLIENT LIST and CLIENT KILL ---
+
+bool ParseClientType(std::string_view name, ClientType* type) {
+  if (EqualsIgnoreCase(name, "normal")) {
+    *type = ClientType::kNormal;
+  } else if (EqualsIgnoreCase(name, "pubsub")) {
+    *type = ClientType::kPubsub;
+  } else if (EqualsIgnoreCase(name, "master")) {
+    *type = ClientType::kMaster;
+  } else if (EqualsIgnoreCase(name, "replica") || EqualsIgnoreCase(name, "slave")) {
+    *type = ClientType::kReplica;
+  } else {
+    return false;
+  }
+  return true;
+}
+
+std::string_view IpOf(const ClientInfo& client) {
+  if (client.unix_socket) return {};
+  const std::string_view ip = std::string_view(client.address).substr(0, client.address.rfind(':'));
+  return ip.starts_with('[') ? ip.substr(1, ip.size() - 2) : ip;
+}
+
+// Reads the filters of CLIENT LIST and CLIENT KILL. Of a repeated filter the last one counts, but
+// ids add up. Methods that return bool have written the error when they return false.
+class FilterParser {
+ public:
+  FilterParser(Context& ctx, bool skips_self) : ctx_(ctx), skips_self_(skips_self) {}
+
+  // The filter points into the command's arguments.
+  bool Parse(ClientFilter* filter);
+
+ private:
+  using Condition = std::function<bool(const ClientInfo&)>;
+
+  bool Fail(std::string_view error) {
+    ctx_.reply.Error(error);
+    return false;
+  }
+  bool ParseIds(size_t* at, std::vector<uint64_t>* ids);
+  bool ParseOption(const std::string& name, std::string_view value);
+  // These methods set `condition_` for a filter whose name is without "not-".
+  bool ParseSeconds(const std::string& name, std::string_view value);
+  bool ParseLetters(std::string_view name, bool negated, std::string_view value);
+  bool ParseDatabase(bool negated, std::string_view value);
+  bool ParseProperty(std::string_view name, std::string_view value);
+
+  Context& ctx_;
+  bool skips_self_;
+  Condition condition_;
+  std::map<std::string, Condition> conditions_;  // The key is the filter's name.
+};
+
+bool FilterParser::Parse(ClientFilter* filter) {
+  std::vector<uint64_t> excluded;
+  for (size_t at = 2; at < ctx_.args.size(); ++at) {
+    const std::string name = AsciiLower(ctx_.args[at]);
+    if (++at == ctx_.args.size()) return Fail(kSyntaxError);
+    const bool parsed = name == "id" || name == "not-id"
+                            ? ParseIds(&at, name == "id" ? &filter->ids : &excluded)
+                            : ParseOption(name, ctx_.args[at]);
+    if (!parsed) return false;
+  }
+  std::ranges::sort(filter->ids);
+  std::ranges::sort(excluded);
+  if (skips_self_) filter->except_id = ctx_.session->id();
+  filter->condition = [excluded = std::move(excluded),
+                       conditions = std::move(conditions_)](const ClientInfo& client) {
+    return !std::ranges::binary_search(excluded, client.id) &&
+           std::ranges::all_of(conditions, [&](const auto& named) { return named.second(client); });
+  };
+  return true;
+}
+
+// Leaves *at at the last id.
+bool FilterParser::ParseIds(size_t* at, std::vector<uint64_t>* ids) {
+  int64_t id = 0;
+  if (!ParseInt64(ctx_.args[*at], &id)) return Fail(kSyntaxError);
+  for (; id > 0; ++*at) {
+    ids->push_back(static_cast<uint64_t>(id));
+    if (*at + 1 == ctx_.args.size() || !ParseInt64(ctx_.args[*at + 1], &id)) return true;
+  }
+  return Fail("ERR client-id should be greater than 0");
+}
+
+bool FilterParser::ParseOption(const std::string& name, std::string_view value) {
+  if (name == "skipme") {
+    skips_self_ = EqualsIgnoreCase(value, "yes");
+    return skips_self_ || EqualsIgnoreCase(value, "no") || Fail(kSyntaxError);
+  }
+  const bool negated = name.starts_with("not-");
+  const std::string_view property = std::string_view(name).substr(negated ? 4 : 0);
+  bool parsed = false;
+  if (name == "maxage" || name == "idle") {
+    parsed = ParseSeconds(name, value);
+  } else if (property == "flags" || property == "capa") {
+    parsed = ParseLetters(property, negated, value);
+  } else {
+    parsed = property == "db" ? ParseDatabase(negated, value) : ParseProperty(property, value);
+  }
+  if (parsed) conditions_[name] = negated ? Condition(std::not_fn(condition_)) : condition_;
+  return parsed;
+}
+
+bool FilterParser::ParseSeconds(const std::string& name, std::string_view value) {
+  int64_t seconds = 0;
+  if (!ParseInt64(value, &seconds))
+    return Fail("ERR " + name + " is not an integer or out of range");
+  if (seconds <= 0) return Fail("ERR " + name + " should be greater than 0");
+  const auto field = name == "idle" ? &ClientInfo::idle_s : &ClientInfo::age_s;
+  condition_ = [=](const ClientInfo& client) { return client.*field >= seconds; };
+  return true;
+}
+
+bool FilterParser::ParseLetters(std::string_view name, bool negated, std::string_view value) {
+  const bool of_flags = name == "flags";
+  const std::string_view known = of_flags ? "OSMPxbtRBdcuAUreTIiEN" : "r";
+  if (value.find_first_not_of(known) != std::string_view::npos) {
+    const std::string negation = of_flags ? "NOT-FLAGS" : "NOT-CAPA";
+    return Fail("ERR Unknown " + std::string(name) + " found in the " +
+                (negated ? negation : "provided") + " filter: " + std::string(UpToNul(value)));
+  }
+  std::string wanted(known);
+  std::erase_if(wanted, [&](char letter) { return value.find(letter) == std::string_view::npos; });
+  condition_ = [=](const ClientInfo& client) {
+    if (!of_flags) return wanted.empty() || client.follows_redirects;
+    return wanted.find_first_not_of(ClientFlags(client)) == std::string::npos;
+  };
+  return true;
+}
+
+bool FilterParser::ParseDatabase(bool negated, std::string_view value) {
+  const std::string error = negated ? "ERR NOT-DB" : "ERR DB";
+  int64_t db = 0;
+  if (!ParseInt64(value, &db)) return Fail(error + " is not an integer or out of range");
+  if (const int count = ctx_.keyspace.databases(); db < 0 || db >= count) {
+    return Fail(error + " number should be between 0 and " + std::to_string(count - 1));
+  }
+  condition_ = [db](const ClientInfo& client) { return client.db == db; };
+  return true;
+}
+
+bool FilterParser::ParseProperty(std::string_view name, std::string_view value) {
+  static constexpr std::pair<std::string_view, std::string ClientInfo::*> kTexts[] = {
+      {"addr", &ClientInfo::address},
+      {"laddr", &ClientInfo::local_address},
+      {"user", &ClientInfo::user},
+      {"name", &ClientInfo::name},
+      {"lib-name", &ClientInfo::library_name},
+      {"lib-ver", &ClientInfo::library_version}};
+  if (name == "type") {
+    ClientType type = ClientType::kNormal;
+    if (!ParseClientType(value, &type)) {
+      return Fail("ERR Unknown client type '" + std::string(UpToNul(value)) + "'");
+    }
+    condition_ = [type](const ClientInfo& client) { return client.type == type; };
+    return true;
+  }
+  if (name == "ip") {
+    condition_ = [value](const ClientInfo& client) {
+      return !value.empty() && IpOf(client) == value;
+    };
+    return true;
+  }
+  if (name == "user" && ctx_.server->users->Find(value) == nullptr) {
+    return Fail("ERR No such user '" + std::string(UpToNul(value)) + "'");
+  }
+  for (const auto& text : kTexts) {
+    if (text.first != name) continue;
+    condition_ = [value, field = text.second](const ClientInfo& client) {
+      return !value.empty() && client.*field == value;
+    };
+    return true;
+  }
+  return Fail(kSyntaxError);
+}
+
+// Closes them; the caller's own connection, when it is among them, behind this reply.
+size_t Kill(Context& ctx, const ClientFilter& filter) {
+  const uint64_t self = ctx.session->id();
+  if (filter.except_id != self && filter.Matches(ctx.session->Describe())) {
+    ctx.session->CloseAfterReply();
+  }
+  return ctx.server->clients->Kill(filter, self, MonotonicMs(ctx));
+}
+
+void ClientList(Context& ctx) {
+  ClientFilter filter;
+  if (!FilterParser(ctx, /*skips_self=*/false).Parse(&filter)) return;
+  const uint64_t self = ctx.session->id();
+  std::string text;
+  for (const ClientInfo& client : ctx.server->clients->List(filter, MonotonicMs(ctx))) {
+    text += FormatClientInfo(client.id == self ? DescribeSelf(*ctx.session) : client);
+    text += '\n';
+  }
+  ctx.reply.Verbatim(text);
+}
+
+void ClientKill(Context& ctx) {
+  ClientFilter filter;
+  if (ctx.args.size() == 3) {  // CLIENT KILL <address>, the form of Redis 2.4
+    filter.address = ctx.args[2];
+    if (Kill(ctx, filter) == 0) return ctx.reply.Error("ERR No such client");
+    return ctx.reply.Ok();
+  }
+  if (!FilterParser(ctx, /*skips_self=*/true).Parse(&filter)) return;
+  ctx.reply.Integer(static_cast<int64_t>(Kill(ctx, filter)));
+}
+
+// --- CLIENT TRACKING ---
+
+bool Overlap(std::string_view a, std::string_view b) {
+  const size_t common = std::min(a.size(), b.size());
+  return a.substr(0, common) == b.substr(0, common);
+}
+
+bool ClientExists(Context& ctx, uint64_t id) {
+  return !ctx.server->clients->List({.ids = {id}}, MonotonicMs(ctx)).empty();
+}
+
+// Returns false, with the reply written, if the options make no sense by themselves.
+bool ParseOptions(Context& ctx, TrackingOptions* options) {
+  for (size_t i = 3; i < ctx.args.size(); ++i) {
+    const std::string_view option = ctx.args[i];
+    const bool has_value = i + 1 < ctx.args.size();
+    if (EqualsIgnoreCase(option, "redirect") && has_value) {
+      if (options->redirect != 0) {
+        ctx.reply.Error("ERR A client can only redirect to a single other client");
+        return false;
+      }
+      int64_t id = 0;
+      if (!IntArg(ctx, ctx.args[++i], &id)) return false;
+      options->redirect = static_cast<uint64_t>(id);
+      if (id <= 0 || !ClientExists(ctx, options->redirect)) {
+        ctx.reply.Error("ERR The client ID you want redirect to does not exist");
+        return false;
+      }
+    } else if (EqualsIgnoreCase(option, "prefix") && has_value) {
+      options->prefixes.emplace_back(ctx.args[++i]);
+    } else if (EqualsIgnoreCase(option, "bcast")) {
+      options->broadcast = true;
+    } else if (EqualsIgnoreCase(option, "optin")) {
+      options->opt_in = true;
+    } else if (EqualsIgnoreCase(option, "optout")) {
+      options->opt_out = true;
+    } else if (EqualsIgnoreCase(option, "noloop")) {
+      options->no_loop = true;
+    } else {
+      ctx.reply.Error(kSyntaxError);
+      return false;
+    }
+  }
+  return true;
+}
+
+// The error for options that do not fit together, or not to those in force (null: none); empty: they do.
+std::string FindConflict(const TrackingOptions& wanted, const TrackingOptions* present) {
+  constexpr std::string_view kSwitch =
+      " before disabling tracking for this client, and then re-enabling it with a different mode.";
+  if (!wanted.prefixes.empty() && !wanted.broadcast) {
+    return "ERR PREFIX option requires BCAST mode to be enabled";
+  }
+  if (present != nullptr && present->broadcast != wanted.broadcast) {
+    return "ERR You can't switch BCAST mode on/off" + std::string(kSwitch);
+  }
+  if (wanted.broadcast && (wanted.opt_in || wanted.opt_out)) {
+    return "ERR OPTIN and OPTOUT are not compatible with BCAST";
+  }
+  if (wanted.opt_in && wanted.opt_out) {
+    return "ERR You can't specify both OPTIN mode and OPTOUT mode";
+  }
+  if (present != nullptr &&
+      ((wanted.opt_in && present->opt_out) || (wanted.opt_out && present->opt_in))) {
+    return "ERR You can't switch OPTIN/OPTOUT mode" + std::string(kSwitch);
+  }
+  const auto conflict = [](const std::string& a, std::string_view with, const std::string& b) {
+    return "ERR Prefix '" + a + "' overlaps with " + std::string(with) + " prefix '" + b +
+           "'. Prefixes for a single client must not overlap.";
+  };
+  for (size_t i = 0; i < wanted.prefixes.size(); ++i) {
+    const std::string& prefix = wanted.prefixes[i];
+    if (present != nullptr) {
+      for (const std::string& other : present->prefixes) {
+        if (Overlap(prefix, other)) return conflict(prefix, "an existing", other);
+      }
+    }
+    for (size_t j = i + 1; j < wanted.prefixes.size(); ++j) {
+      if (Overlap(prefix, wanted.prefixes[j])) {
+        return conflict(prefix, "another provided", wanted.prefixes[j]);
+      }
+    }
+  }
+  return {};
+}
+
+void ClientTracking(Context& ctx) {
+  TrackingView& tracking = ctx.session->tracking();
+  TrackingOptions options;
+  if (!ParseOptions(ctx, &options)) return;
+  if (EqualsIgnoreCase(ctx.args[2], "off")) {
+    tracking.Disable();
+    return ctx.reply.Ok();
+  }
+  if (!EqualsIgnoreCase(ctx.args[2], "on")) return ctx.reply.Error(kSyntaxError);
+  if (const std::string conflict = FindConflict(options, tracking.options()); !conflict.empty()) {
+    return ctx.reply.Error(conflict);
+  }
+  tracking.Enable(std::move(options));
+  ctx.reply.Ok();
+}
+
+void ClientCaching(Context& ctx) {
+  TrackingView& tracking = ctx.session->tracking();
+  const TrackingOptions* const options = tracking.options();
+  if (options == nullptr) {
+    return ctx.reply.Error(
+        "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or "
+        "OPTOUT mode enabled");
+  }
+  const bool yes = EqualsIgnoreCase(ctx.args[2], "yes");
+  if (!yes && !EqualsIgnoreCase(ctx.args[2], "no")) return ctx.reply.Error(kSyntaxError);
+  if (yes && !options->opt_in) {
+    return ctx.reply.Error(
+        "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.");
+  }
+  if (!yes && !options->opt_out) {
+    return ctx.reply.Error(
+        "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.");
+  }
+  tracking.GiveCaching();
+  ctx.reply.Ok();
+}
+
+void ClientGetRedir(Context& ctx) {
+  const TrackingOptions* const options = ctx.session->tracking().options();
+  ctx.reply.Integer(options == nullptr ? -1 : static_cast<int64_t>(options->redirect));
+}
+
+void ClientTrackingInfo(Context& ctx) {
+  const TrackingView& tracking = ctx.session->tracking();
+  const TrackingOptions* const options = tracking.options();
+  std::vector<std::string_view> flags = {options == nullptr ? "off" : "on"};
+  if (options != nullptr) {
+    if (options->broadcast) flags.emplace_back("bcast");
+    if (options->opt_in) flags.emplace_back("optin");
+    if (options->opt_in && tracking.caching_given()) flags.emplace_back("caching-yes");
+    if (options->opt_out) flags.emplace_back("optout");
+    if (options->opt_out && tracking.caching_given()) flags.emplace_back("caching-no");
+    if (options->no_loop) flags.emplace_back("noloop");
+    if (tracking.redirect_broken()) flags.emplace_back("broken_redirect");
+  }
+  ctx.reply.Map(3);
+  ctx.reply.Bulk("flags");
+  ctx.reply.Set(flags.size());
+  for (const std::string_view flag : flags) ctx.reply.Bulk(flag);
+  ctx.reply.Bulk("redirect");
+  ctx.reply.Integer(options == nullptr ? -1 : static_cast<int64_t>(options->redirect));
+  ctx.reply.Bulk("prefixes");
+  ctx.reply.Array(options == nullptr ? 0 : options->prefixes.size());
+  if (options == nullptr) return;
+  for (const std::string& prefix : options->prefixes) ctx.reply.Bulk(prefix);
+}
+
+// --- the other subcommands ---
+
+void Id(Context& ctx) { ctx.reply.Integer(static_cast<int64_t>(ctx.session->id())); }
+
+void Info(Context& ctx) { ctx.reply.Verbatim(FormatClientInfo(DescribeSelf(*ctx.session)) + "\n"); }
+
+void GetName(Context& ctx) {
+  const std::string_view name = ctx.session->name();
+  if (name.empty()) {
+    ctx.reply.Null();
+  } else {
+    ctx.reply.Bulk(name);
+  }
+}
+
+void SetName(Context& ctx) {
+  if (!ValidClientName(ctx.args[2])) return ctx.reply.Error(kInvalidClientName);
+  ctx.session->SetName(ctx.args[2]);
+  ctx.reply.Ok();
+}
+
+void SetInfo(Context& ctx) {
+  const std::string_view option = ctx.args[2];
+  const std::string_view value = ctx.args[3];
+  const bool is_name = EqualsIgnoreCase(option, "lib-name");
+  if (!is_name && !EqualsIgnoreCase(option, "lib-ver")) {
+    return ctx.reply.Error("ERR Unrecognized option '" + std::string(UpToNul(option)) + "'");
+  }
+  if (!ValidClientName(value)) {
+    return ctx.reply.Error("ERR " + std::string(is_name ? "lib-name" : "lib-ver") +
+                           " cannot contain spaces, newlines or special characters.");
+  }
+  if (is_name) {
+    ctx.session->SetLibraryName(value);
+  } else {
+    ctx.session->SetLibraryVersion(value);
+  }
+  ctx.reply.Ok();
+}
+
+// CLIENT NO-EVICT and NO-TOUCH
+template <void (SessionView::*kSet)(bool on)>
+void Switch(Context& ctx) {
+  const bool on = EqualsIgnoreCase(ctx.args[2], "on");
+  if (!on && !EqualsIgnoreCase(ctx.args[2], "off")) return ctx.reply.Error(kSyntaxError);
+  (ctx.session->*kSet)(on);
+  ctx.reply.Ok();
+}
+
+void Capa(Context& ctx) {
+  for (const std::string_view capability : ctx.args.subspan(2)) {
+    if (EqualsIgnoreCase(capability, "redirect")) ctx.session->NoteFollowsRedirects();
+  }
+  ctx.reply.Ok();
+}
+
+void Reply(Context& ctx) {
+  if (EqualsIgnoreCase(ctx.args[2], "on")) {
+    ctx.session->SetReplyMode(ReplyMode::kOn);
+    ctx.reply.Ok();
+  } else if (EqualsIgnoreCase(ctx.args[2], "off")) {
+    ctx.session->SetReplyMode(ReplyMode::kOff);
+    ctx.reply.Ok();  // dropped by the mode
+  } else if (EqualsIgnoreCase(ctx.args[2], "skip")) {
+    ctx.session->SetReplyMode(ReplyMode::kSkipNext);
+    ctx.reply.Ok();  // dropped by the mode
+  } else {
+    ctx.reply.Error(kSyntaxError);
+  }
+}
+
+void Priority(Context& ctx) {
+  if (ctx.args.size() > 3) return ReplyArityError(ctx, "client|priority");
+  if (ctx.args.size() == 2) return ctx.reply.Bulk(ClientPriorityName(ctx.session->priority()));
+  for (const ClientPriority priority :
+       {ClientPriority::kHigh, ClientPriority::kNormal, ClientPriority::kLow}) {
+    if (!EqualsIgnoreCase(ctx.args[2], ClientPriorityName(priority))) continue;
+    ctx.session->SetPriority(priority);
+    return ctx.reply.Ok();
+  }
+  ctx.reply.Error("ERR priority must be one of high, normal or low");
+}
+
+// CLIENT CONSISTENCY [LINEARIZABLE | BOUNDED max-staleness-ms | ANY]
+void Consistency(Context& ctx) {
+  if (ctx.args.size() == 2) {
+    return ctx.reply.Bulk(ReadConsistencyText(ctx.session->consistency()));
+  }
+  ReadConsistency wanted;
+  size_t arity = 3;
+  if (EqualsIgnoreCase(ctx.args[2], "any")) {
+    wanted.level = ReadLevel::kAny;
+  } else if (EqualsIgnoreCase(ctx.args[2], "bounded")) {
+    wanted.level = ReadLevel::kBounded;
+    arity = 4;
+  } else if (!EqualsIgnoreCase(ctx.args[2], "linearizable")) {
+    return ctx.reply.Error("ERR consistency must be one of linearizable, bounded or any");
+  }
+  if (ctx.args.size() != arity) return ReplyArityError(ctx, "client|consistency");
+  if (arity == 4) {
+    int64_t ms = 0;
+    if (!RangeArg(ctx, ctx.args[3], 1, kMaxStalenessMs, &ms)) return;
+    wanted.max_staleness_ms = static_cast<uint32_t>(ms);
+  }
+  ctx.session->SetConsistency(wanted);
+  ctx.reply.Ok();
+}
+
+// CLIENT TRACE [ON | OFF | id]
+void Trace(Context& ctx) {
+  if (ctx.args.size() > 3) return ReplyArityError(ctx, "client|trace");
+  SessionView& session = *ctx.session;
+  if (ctx.args.size() == 3) {
+    const std::string_view id = ctx.args[2];
+    if (EqualsIgnoreCase(id, "on")) {
+      session.SetTrace(RandomTraceId());
+    } else if (EqualsIgnoreCase(id, "off")) {
+      session.SetTrace({});
+      return ctx.reply.Ok();
+    } else if (IsTraceId(id)) {
+      session.SetTrace(id);
+    } else {
+      return ctx.reply.Error(
+          "ERR a trace id has 1 to 64 letters, digits, or characters of \"-_.:\"");
+    }
+  }
+  if (session.trace().empty()) return ctx.reply.Null();
+  ctx.reply.Bulk(session.trace());
+}
+
+void Pause(Context& ctx) {
+  auto mode = request::PauseMode::kAll;
+  if (ctx.args.size() > 4) return ReplyArityError(ctx, "client|pause");
+  if (ctx.args.size() == 4) {
+    if (EqualsIgnoreCase(ctx.args[3], "write")) {
+      mode = request::PauseMode::kWrites;
+    } else if (!EqualsIgnoreCase(ctx.args[3], "all")) {
+      return ctx.reply.Error("ERR CLIENT PAUSE mode must be WRITE or ALL");
+    }
+  }
+  int64_t timeout_ms = 0;
+  if (!ParseInt64(ctx.args[2], &timeout_ms)) {
+    return ctx.reply.Error("ERR timeout is not an integer or out of range");
+  }
+  if (timeout_ms < 0) return ctx.reply.Error("ERR timeout is negative");
+  const int64_t now_ms = MonotonicMs(ctx);
+  if (timeout_ms > std::numeric_limits<int64_t>::max() - now_ms) {
+    return ctx.reply.Error("ERR timeout is out of range");
+  }
+  ctx.server->path->dispatcher.Pause(mode, now_ms + timeout_ms);
+  ctx.reply.Ok();
+}
+
+void Unpause(Context& ctx) {
+  ctx.server->path->dispatcher.Unpause();
+  ctx.reply.Ok();
+}
+
+void Unblock(Context& ctx) {
+  if (ctx.args.size() > 4) return ReplyArityError(ctx, "client|unblock");
+  const bool by_error = ctx.args.size() == 4 && EqualsIgnoreCase(ctx.args[3], "error");
+  if (ctx.args.size() == 4 && !by_error && !EqualsIgnoreCase(ctx.args[3], "timeout")) {
+    return ctx.reply.Error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
+  }
+  int64_t id = 0;
+  if (!IntArg(ctx, ctx.args[2], &id)) return;
+  const bool unblocked =
+      id > 0 && ctx.server->clients->Unblock(static_cast<uint64_t>(id), by_error);
+  if (unblocked)
+    ctx.server->path->blocked.End(static_cast<uint64_t>(id), request::WaitEnd::kUnblocked);
+  ctx.reply.Integer(unblocked ? 1 : 0);
+}
+
+void ImportSource(Context& ctx) {
+  if (EqualsIgnoreCase(ctx.args[2], "off")) return ctx.reply.Ok();
+  ctx.reply.Error("ERR Server is not in import mode");
+}
+
+constexpr uint32_t kOwn = kNoScript | kLoading | kStale;
+constexpr uint32_t kOwnSetting = kOwn | kCheap | kAllowBusy;
+constexpr uint32_t kOperator = kOwn | kAdmin;
+
+constexpr std::string_view kOneForEach = "O(N) where N is the number of connections";
+
+constexpr CommandSpec kClientSubcommands[] = {
+    Spec("caching", ClientCaching, 3, kOwnSetting, kNoKeys,
+         {"(YES | NO)", "6.0.0", "O(1)",
+          "Chooses whether the keys of the next command are tracked."}),
+    Spec("capa", Capa, -3, kOwnSetting, kNoKeys,
+         {"capability...", "8.0.0", "O(1)", "Notes the capabilities of the client."}),
+    Spec("consistency", Consistency, -2, kOwn | kCheap, kNoKeys,
+         {"[LINEARIZABLE | BOUNDED max-staleness-ms | ANY]", "7.0.0", "O(1)",
+          "Shows or sets what the connection's reads must see of what was acknowledged before "
+          "them."}),
+    Spec("getname", GetName, 2, kOwnSetting, kNoKeys,
+         {"", "2.6.9", "O(1)", "Answers the name of the connection."}),
+    Spec("getredir", ClientGetRedir, 2, kOwnSetting, kNoKeys,
+         {"", "6.0.0", "O(1)", "Answers where the connection's tracking messages go."}),
+    Help("5.0.0"),
+    Spec("id", Id, 2, kOwnSetting, kNoKeys,
+         {"", "5.0.0", "O(1)", "Answers the id of the connection."}),
+    Spec("import-source", ImportSource, 3, kOwn | kCheap, kNoKeys,
+         {"(ON | OFF)", "8.1.0", "O(1)", "Accepts only OFF, because Kiwi has no import mode."}),
+    Spec("info", Info, 2, kOwn, kNoKeys,
+         {"", "6.2.0", "O(1)", "Answers the connection's line of CLIENT LIST."},
+         {.tips = "nondeterministic_output"}),
+    Spec("kill", ClientKill, -3, kOperator, kNoKeys,
+         {"(ip:port | [ID client-id...] [TYPE (NORMAL | MASTER | REPLICA | PUBSUB)] [USER "
+          "username] [ADDR ip:port] [LADDR ip:port] [IP ip] [SKIPME (YES | NO)] [MAXAGE seconds] "
+          "[IDLE seconds] [FLAGS flags] [NAME name] [LIB-NAME name] [LIB-VER version] [DB db] "
+          "[CAPA capabilities])",
+          "2.4.0", kOneForEach, "Closes connections."}),
+    Spec("list", ClientList, -2, kOperator, kNoKeys,
+         {"[ID client-id...] [TYPE (NORMAL | MASTER | REPLICA | PUBSUB)] [USER username] [ADDR "
+          "ip:port] [LADDR ip:port] [IP ip] [SKIPME (YES | NO)] [MAXAGE seconds] [IDLE seconds] "
+          "[FLAGS flags] [NAME name] [LIB-NAME name] [LIB-VER version] [DB db] [CAPA capabilities]",
+          "2.4.0", kOneForEach, "Lists the connections."},
+         {.tips = "nondeterministic_output"}),
+    Spec("no-evict", Switch<&SessionView::SetNoEvict>, 3, kOwnSetting | kAdmin, kNoKeys,
+         {"(ON | OFF)", "7.0.0", "O(1)", "Spares the connection when clients are evicted."}),
+    Spec("no-touch", Switch<&SessionView::SetNoTouch>, 3, kOwnSetting, kNoKeys,
+         {"(ON | OFF)", "7.2.0", "O(1)",
+          "Keeps the connection's reads from counting as accesses to keys."}),
+    Spec("pause", Pause, -3, kOperator, kNoKeys,
+         {"timeout-ms [WRITE | ALL]", "3.0.0", "O(1)", "Holds back clients for a time."}),
+    Spec("priority", Priority, -2, kOwn | kCheap, kNoKeys,
+         {"[HIGH | NORMAL | LOW]", "7.0.0", "O(1)",
+          "Shows or sets the priority of what follows on the connection."},
+         {.special = Special::kEndsBatch}),
+    Spec("reply", Reply, 3, kOwnSetting | kNoMulti, kNoKeys,
+         {"(ON | OFF | SKIP)", "3.2.0", "O(1)",
+          "Chooses whether the connection's commands are answered."}),
+    Spec("setinfo", SetInfo, 4, kOwnSetting, kNoKeys,
+         {"(LIB-NAME name | LIB-VER version)", "7.2.0", "O(1)",
+          "Notes the name or version of the client library."},
+         {.tips = kTipsForAllNodes}),
+    Spec("setname", SetName, 3, kOwnSetting, kNoKeys,
+         {"name", "2.6.9", "O(1)", "Gives the connection a name."}, {.tips = kTipsForAllNodes}),
+    Spec("trace", Trace, -2, kOwn | kCheap, kNoKeys,
+         {"[ON | OFF | trace-id]", "7.0.0", "O(1)",
+          "Shows or sets the id that marks log lines about the connection's next requests."},
+         {.special = Special::kEndsBatch}),
+    Spec("tracking", ClientTracking, -3, kOwn, kNoKeys,
+         {"(ON | OFF) [REDIRECT client-id] [PREFIX prefix]... [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
+          "6.0.0", "O(1)",
+          "Tells the connection, or another one, of changes to keys that it has read."},
+         {.special = Special::kTracking}),
+    Spec("trackinginfo", ClientTrackingInfo, 2, kOwn | kCheap, kNoKeys,
+         {"", "6.2.0", "O(1)", "Answers the state of tracking on the connection."}),
+    Spec("unblock", Unblock, -3, kOperator, kNoKeys,
+         {"client-id [TIMEOUT | ERROR]", "5.0.0", "O(1)",
+          "Wakes a connection out of a blocking command."}),
+    Spec("unpause", Unpause, 2, kOperator, kNoKeys, {"", "6.2.0", "O(1)", "Ends a CLIENT PAUSE."}),
+};
+
+constexpr CommandSpec kClientCommands[] = {
+    Container("client", kClientSubcommands, "2.4.0",
+              "Shows and changes what the server knows of connections."),
+};
+
+// --- WAIT and WAITAOF ---
+
+bool WaitTimeoutArg(Context& ctx, std::string_view text) {
+  int64_t timeout_ms = 0;
+  if (!ParseInt64(text, &timeout_ms)) {
+    ctx.reply.Error("ERR timeout is not an integer or out of range");
+  } else if (timeout_ms < 0) {
+    ctx.reply.Error("ERR timeout is negative");
+  } else {
+    return true;
+  }
+  return false;
+}
+
+// Counts the other nodes that have the connection's last write in their logs. The write was acknowledged, so these
+// and the leader are a majority. The batch runner has waited before, if the client asked for it.
+void Wait(Context& ctx) {
+  int64_t replicas = 0;
+  if (!IntArg(ctx, ctx.args[1], &replicas) || !WaitTimeoutArg(ctx, ctx.args[2])) return;
+  // A script must get the same answer on all nodes, so it counts none.
+  if (ctx.script != nullptr) return ctx.reply.Integer(0);
+  ctx.reply.Integer(static_cast<int64_t>(
+      ctx.server->path->node.replicas().Acknowledged().With(ctx.session->last_write())));
+}
+
+// Like WAIT, but counts only logs that are on a disk, and this node's own as well.
+void WaitAof(Context& ctx) {
+  int64_t own = 0;
+  int64_t replicas = 0;
+  if (!RangeArg(ctx, ctx.args[1], 0, 1, &own) || !CountArg(ctx, ctx.args[2], &replicas) ||
+      !WaitTimeoutArg(ctx, ctx.args[3])) {
+    return;
+  }
+  bool synced_here = false;
+  uint64_t synced_others = 0;
+  if (ctx.script == nullptr) {
+    auto& logs = ctx.server->path->node.replicas();
+    const uint64_t index = ctx.session->last_write();
+    synced_here = logs.log_on_disk() && logs.OwnSyncedIndex(index) >= index;
+    synced_others = logs.Synced().With(index);
+    if (own > 0 && !logs.log_on_disk()) {
+      return ctx.reply.Error(
+          "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.");
+    }
+  }
+  ctx.reply.Array(2);
+  ctx.reply.Integer(synced_here ? 1 : 0);
+  ctx.reply.Integer(static_cast<int64_t>(synced_others));
+}
+
+constexpr CommandSpec kWaitCommands[] = {
+    Spec("wait", Wait, 3, kAwaitsReplicas, kNoKeys,
+         {"numreplicas timeout-ms", "3.0.0", "O(1)",
+          "Waits until other nodes have the connection's writes; answers how many have."},
+         {.categories = kCatConnection,
+          .tips = "request_policy:all_shards response_policy:agg_min"}),
+    Spec("waitaof", WaitAof, 4, kAwaitsReplicas, kNoKeys,
+         {"numlocal numreplicas timeout-ms", "7.2.0", "O(1)",
+          "Waits until the connection's writes are on the disks of this node and others; answers "
+          "of how many."},
+         {.categories = kCatConnection,
+          .tips = "request_policy:all_shards response_policy:agg_min"}),
+};
+
+// --- transactions ---
+
+constexpr uint32_t kTransactionFlags = kNoScript | kLoading | kStale | kTransaction;
+
+// These rows have no handlers, because the transaction runner executes them.
+constexpr CommandSpec kTransactionCommands[] = {
+    Spec("multi", nullptr, 1, kTransactionFlags | kFast | kNoMulti | kAllowBusy, kNoKeys,
+         {"", "1.2.0", "O(1)", "Begins a transaction: what follows is queued."},
+         {.special = Special::kMulti}),
+    Spec(
+        "exec", nullptr, 1, kTransactionFlags | kSkipSlowlog, kNoKeys,
+        {"", "1.2.0", "Depends on commands in the transaction", "Runs all queued commands as one."},
+        {.special = Special::kExec}),
+    Spec("discard", nullptr, 1, kTransactionFlags | kFast | kAllowBusy, kNoKeys,
+         {"", "2.0.0", "O(N), when N is the number of queued commands",
+          "Ends a transaction without running it."},
+         {.special = Special::kDiscard}),
+    Spec("watch", nullptr, -2, kTransactionFlags | kFast | kNoMulti | kAllowBusy, AllKeys(kKeyRO),
+         {"key...", "2.2.0", "O(1) for every key.",
+          "Makes the next EXEC depend on these keys staying as they are."},
+         {.special = Special::kWatch}),
+    Spec("unwatch", nullptr, 1, kTransactionFlags | kFast | kAllowBusy, kNoKeys,
+         {"", "2.2.0", "O(1)", "Forgets all watched keys."}, {.special = Special::kUnwatch}),
+};
+
+}  // namespace
+
+Family WaitCommands() { return {Group::kGeneric, kWaitCommands}; }
+Family TransactionCommands() { return {Group::kTransactions, kTransactionCommands}; }
+Family ClientCommands() { return {Group::kConnection, kClientCommands}; }
+
+}  // namespace kiwi::commands

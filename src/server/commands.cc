@@ -1,0 +1,220 @@
+// The commands that concern the server as a whole: CONFIG, SHUTDOWN, TIME, MODULE and LOLWUT.
+
+#include <algorithm>
+#include <string>
+#include <unordered_set>
+#include <utility>
+#include <vector>
+
+#include "base/build.h"
+#include "base/glob.h"
+#include "base/hash.h"
+#include "base/numbers.h"
+#include "base/text.h"
+#include "commands/core/args.h"
+#include "commands/core/diagnostics_view.h"
+#include "commands/core/redact.h"
+#include "commands/core/server_view.h"
+#include "commands/core/session_view.h"
+#include "commands/core/spec.h"
+#include "config/config.h"
+#include "keyspace/slot_states.h"
+#include "request/thread_state.h"
+#include "server/components.h"
+
+namespace kiwi::commands {
+namespace {
+
+// Changes of the configuration take turns. On a shard, the one whose turn it is may be waiting for the first
+// shard, so the workers that queue behind it need substitutes too.
+std::optional<runtime::WorkerPool::LongWait> LongWaitIfSharded(Context& ctx) {
+  if (!ctx.keyspace.slots().sharded() || request::ThreadMayBlock() == MayBlock::kNo)
+    return std::nullopt;
+  return std::optional<runtime::WorkerPool::LongWait>(std::in_place);
+}
+
+// As in Redis, no pattern matches this option.
+constexpr std::string_view kHidden = "key-load-delay";
+
+void ConfigGet(Context& ctx) {
+  std::unordered_set<std::string, StringHash> names;
+  std::unordered_set<std::string_view, StringHash> patterns;
+  for (const std::string_view arg : ctx.args.subspan(2)) {
+    if (GlobIsLiteral(arg)) {
+      names.insert(AsciiLower(arg));
+    } else {
+      patterns.insert(arg);
+    }
+  }
+  auto options = ctx.server->config->List();
+  std::erase_if(options, [&](const auto& option) {
+    if (names.contains(option.first)) return false;
+    return option.first == kHidden ||
+           std::none_of(patterns.begin(), patterns.end(), [&](std::string_view pattern) {
+             return GlobMatch(pattern, option.first, true);
+           });
+  });
+  std::ranges::sort(options);
+  ctx.reply.Map(options.size());
+  for (const auto& [name, value] : options) {
+    ctx.reply.Bulk(name);
+    ctx.reply.Bulk(value);
+  }
+}
+
+std::string SetFailed(std::string_view name, std::string_view reason) {
+  return "ERR CONFIG SET failed (possibly related to argument '" + std::string(UpToNul(name)) +
+         "') - " + std::string(reason);
+}
+
+void ConfigSet(Context& ctx) {
+  if (ctx.args.size() % 2 != 0) return ctx.reply.Error(kSyntaxError);
+  std::vector<std::pair<std::string_view, std::string_view>> options;
+  for (size_t i = 2; i < ctx.args.size(); i += 2) {
+    options.emplace_back(ctx.args[i], ctx.args[i + 1]);
+  }
+  const auto wait = LongWaitIfSharded(ctx);
+  const auto error = ctx.server->config->Set(options, request::ThreadMayBlock());
+  if (!error) return ctx.reply.Ok();
+  if (error->unknown) {
+    return ctx.reply.Error("ERR Unknown option or number of arguments for CONFIG SET - '" +
+                           std::string(UpToNul(error->name)) + "'");
+  }
+  ctx.reply.Error(SetFailed(error->name, error->reason));
+}
+
+void ResetStat(Context& ctx) {
+  ctx.server->diagnostics->ResetStats();
+  ctx.reply.Ok();
+}
+
+Status RewriteFile(Context& ctx) {
+  // The rewrite may wait for another thread, which may need the stripes that this thread holds.
+  if (request::HoldsStripes()) {
+    return {StatusCode::kAborted, "not allowed inside a transaction"};
+  }
+  const auto wait = LongWaitIfSharded(ctx);
+  config::Config& config = *ctx.server->config;
+  KIWI_RETURN_IF_ERROR(config.Rewrite());
+  if (config.Get<"aclfile">().empty())
+    ctx.server->components->cluster_users.NoteFilesInForce(config.Get<"requirepass">());
+  return {};
+}
+
+void Rewrite(Context& ctx) {
+  const Status status = RewriteFile(ctx);
+  if (status.ok()) return ctx.reply.Ok();
+  if (status.code() == StatusCode::kNotFound) {
+    return ctx.reply.Error("ERR The server is running without a config file");
+  }
+  ctx.reply.Error("ERR Rewriting config file: " + std::string(status.message()));
+}
+
+constexpr uint32_t kConfigFlags = kAdmin | kNoScript | kLoading | kStale;
+constexpr std::string_view kPerOption =
+    "O(N) when N is the number of configuration parameters provided";
+
+constexpr CommandSpec kConfigSubcommands[] = {
+    Spec("get", ConfigGet, -3, kConfigFlags, kNoKeys,
+         {"parameter...", "2.0.0", kPerOption, "Answers options with their values."}),
+    Help("5.0.0"),
+    Spec("resetstat", ResetStat, 2, kConfigFlags, kNoKeys,
+         {"", "2.0.0", "O(1)", "Lets the counters of INFO begin anew."},
+         {.tips = kTipsForAllNodes}),
+    Spec("rewrite", Rewrite, 2, kConfigFlags, kNoKeys,
+         {"", "2.8.0", "O(1)", "Writes the options as they are into the configuration file."},
+         {.tips = kTipsForAllNodes}),
+    Spec("set", ConfigSet, -4, kConfigFlags, kNoKeys,
+         {"(parameter value)...", "2.0.0", kPerOption, "Changes options of the running server."},
+         {.tips = kTipsForAllNodes, .redact = redact::ConfigSet}),
+};
+
+constexpr CommandSpec kConfigCommands[] = {
+    Container("config", kConfigSubcommands, "2.0.0",
+              "Shows and changes the configuration of the server."),
+};
+
+void Time(Context& ctx) {
+  const int64_t now_us = ctx.server->path->node.running_clock().UnixUs();
+  ctx.reply.Array(2);
+  ctx.reply.BulkInteger(now_us / 1'000'000);
+  ctx.reply.BulkInteger(now_us % 1'000'000);
+}
+
+void Lolwut(Context& ctx) {
+  ctx.reply.Verbatim(
+      "A kiwi lays an egg of a fifth of its own weight, and it hatches.\n"
+      "Redis ver. " +
+      std::string(kRedisVersion) + "\n");
+}
+
+void ModuleList(Context& ctx) { ctx.reply.Array(0); }
+
+void RefuseModule(Context& ctx) {
+  ctx.reply.Error("ERR Kiwi cannot load modules written for Redis");
+}
+
+void Shutdown(Context& ctx) {
+  const Args options = ctx.args.subspan(1);
+  const auto count = [options](std::string_view name) {
+    return std::ranges::count_if(
+        options, [name](std::string_view arg) { return EqualsIgnoreCase(arg, name); });
+  };
+  // A shutdown never waits for replicas, so there is never one to abort.
+  if (options.size() == 1 && count("abort") == 1)
+    return ctx.reply.Error("ERR No shutdown in progress.");
+  const auto save = count("save");
+  const auto nosave = count("nosave");
+  const auto now = count("now");
+  const auto force = count("force");
+  if (save + nosave + now + force != std::ssize(options) || (save > 0 && nosave > 0))
+    return ctx.reply.Error(kSyntaxError);
+
+  if (nosave == 0 && now == 0) {
+    const Status saved = ctx.server->path->node.applier().WaitCheckpoint();
+    if (!saved.ok() && force == 0) {
+      return ctx.reply.Error("ERR Errors trying to SHUTDOWN. Check logs. " +
+                             std::string(saved.message()));
+    }
+  }
+  ctx.server->components->hooks.request_shutdown();
+  ctx.session->CloseAfterReply();  // The closed connection is the reply.
+}
+
+constexpr uint32_t kOperator = kAdmin | kNoScript;
+constexpr uint32_t kLoadsModule = kOperator | kNoAsyncLoading;
+
+constexpr CommandSpec kModuleSubcommands[] = {
+    Help("5.0.0"),
+    Spec("list", ModuleList, 2, kAdmin | kNoScript, kNoKeys,
+         {"", "4.0.0", "O(1)", "Returns an empty list: there are no modules."},
+         {.tips = "nondeterministic_output_order"}),
+    Spec("load", RefuseModule, -3, kLoadsModule, kNoKeys,
+         {"path [arg...]", "4.0.0", "O(1)", "Refused: there are no modules."}),
+    Spec("loadex", RefuseModule, -3, kLoadsModule, kNoKeys,
+         {"path [arg...]", "7.0.0", "O(1)", "Refused: there are no modules."}),
+    Spec("unload", RefuseModule, 3, kLoadsModule, kNoKeys,
+         {"name", "4.0.0", "O(1)", "Refused: there are no modules."}),
+};
+
+constexpr CommandSpec kServerCommands[] = {
+    Container("module", kModuleSubcommands, "4.0.0", "Shows that there are no modules."),
+    Spec("lolwut", Lolwut, -1, kFast, kNoKeys,
+         {"[VERSION version]", "5.0.0", "O(1)", "Shows the version, and something about birds."},
+         {.categories = kCatRead}),
+    Spec("shutdown", Shutdown, -1, kOperator | kLoading | kStale | kNoMulti | kAllowBusy, kNoKeys,
+         {"[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]", "1.0.0",
+          "O(N) where N is the number of keys changed since the last checkpoint",
+          "Ends the server."},
+         {.special = Special::kRecovery}),
+    Spec("time", Time, 1, kLoading | kStale | kFast, kNoKeys,
+         {"", "2.6.0", "O(1)", "Answers the server's clock: Unix seconds and microseconds."},
+         {.tips = "nondeterministic_output", .special = Special::kTime}),
+};
+
+}  // namespace
+
+Family ServerCommands() { return {Group::kServer, kServerCommands}; }
+Family ConfigCommands() { return {Group::kServer, kConfigCommands}; }
+
+}  // namespace kiwi::commands

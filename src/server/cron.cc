@@ -1,0 +1,79 @@
+#include "server/cron.h"
+
+#include <string>
+
+#include "memory/usage.h"
+#include "request/internal_write.h"
+#include "request/thread_state.h"
+#include "server/components.h"
+
+namespace kiwi::server {
+
+namespace {
+
+constexpr int64_t kCronMs = 100;
+constexpr int64_t kMemoryMs = 500;
+
+}  // namespace
+
+Cron::Cron(Components* parts)
+    : parts_(*parts),
+      loss_mark_task_(&parts->channel, runtime::Priority::kLow, runtime::Affinity::kWorkerOnly,
+                      [this](runtime::UniqueTask& task) { PersistLossMark(task); }) {}
+
+void Cron::Attach(net::Loop& loop) {
+  loop.AddTimer(kCronMs, [this] { Tick(); });
+}
+
+void Cron::Tick() {
+  parts_.path.reads.SetAccessSecond(parts_.engine->node().running_clock().WallMs() / 1000);
+  parts_.stall_watch.Look(parts_.clock->WallMs() / 1000);
+  if (const uint64_t limit = parts_.path.memory.limit_bytes(); limit != 0)
+    parts_.path.memory.budget().Measure(limit);
+  const int64_t now_ms = parts_.clock->MonotonicNs() / 1'000'000;
+  parts_.dispatcher.EndPauseInTime(now_ms);
+  if (!parts_.dispatcher.paused()) parts_.path.blocked.ResumeAfterPause();
+  if (!parts_.path.admission.ServesAll())
+    parts_.path.blocked.ResumeIf(
+        [this](const request::Batch& b) { return !parts_.path.admission.Serves(b); });
+  parts_.path.slot_waits.EndOverdue();
+  if (parts_.engine->CheckLossMark()) loss_mark_task_.Schedule();
+  parts_.membership.Tick();
+  parts_.settings.Maintain();
+  parts_.cluster_users.Maintain();
+  parts_.backups.fetches.DropIdle();
+  parts_.pubsub.Maintain();
+  parts_.feed.Maintain(now_ms);
+  if (!parts_.dispatcher.draining()) LogWallClock();
+  if (!housekeeping_paused_) Housekeeping(now_ms);
+}
+
+void Cron::Housekeeping(int64_t now_ms) {
+  parts_.stats.Sample(parts_.clock->MonotonicNs());
+  if (now_ms - memory_noted_ms_ >= kMemoryMs) {
+    memory_noted_ms_ = now_ms;
+    parts_.memory_peak.Record(memory::ReadAllocator().allocated);
+  }
+  parts_.tracking.Maintain();
+  parts_.client_evictor.RunCycle();
+  parts_.reclaimer.Tick();
+  parts_.defragmenter.Tick(kCronMs * 1'000'000);
+}
+
+void Cron::LogWallClock() {
+  raft::Node& node = parts_.engine->node();
+  if (!node.ReadAllowed() || node.storage_failed() || !node.running_clock().WallClockWasSet())
+    return;
+  if (wall_clock_under_way_.exchange(true)) return;
+  request::InternalWrite::Propose(
+      node, runtime::Priority::kHigh, 0, {std::string(commands::kExpireCommand)},
+      [this](const request::WriteResult&) { wall_clock_under_way_ = false; });
+  node.Kick(request::ThreadMayBlock());
+}
+
+void Cron::PersistLossMark(runtime::UniqueTask& task) {
+  parts_.engine->PersistLossMark();
+  task.Rearm();
+}
+
+}  // namespace kiwi::server

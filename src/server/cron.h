@@ -1,0 +1,41 @@
+// Runs the server's periodic work ten times a second.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+
+#include "net/loop.h"
+#include "runtime/unique_task.h"
+
+namespace kiwi::server {
+
+struct Components;
+
+// The work runs on one net loop. Any thread may pause the housekeeping, or ask for that.
+class Cron {
+ public:
+  explicit Cron(Components* parts);
+
+  // Adds the timer to `loop`. Call it once, before the loop's thread starts.
+  void Attach(net::Loop& loop);
+  // Pauses the work that a standalone Redis also does, for DEBUG PAUSE-CRON. Cluster work continues.
+  void PauseHousekeeping(bool on) { housekeeping_paused_ = on; }
+  bool housekeeping_paused() const { return housekeeping_paused_; }
+
+ private:
+  void Tick();
+  void Housekeeping(int64_t now_ms);
+  // Proposes an empty write after the leader's wall clock was set. Without it, an idle cluster would
+  // keep using the old time, even after a restart.
+  void LogWallClock();
+  // Runs on a worker, because it waits for the disk.
+  void PersistLossMark(runtime::UniqueTask& task);
+
+  Components& parts_;
+  runtime::UniqueTask loss_mark_task_;
+  std::atomic<bool> housekeeping_paused_{false};
+  std::atomic<bool> wall_clock_under_way_{false};
+  int64_t memory_noted_ms_ = 0;
+};
+
+}  // namespace kiwi::server

@@ -1,0 +1,36 @@
+// The state of DEBUG, the command for tests of the server and of client libraries.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+
+#include "membership/local_node.h"
+
+namespace kiwi::server {
+
+// The class is thread-safe. Every wait ends when the server shuts down.
+class DebugPauses {
+ public:
+  explicit DebugPauses(const membership::LocalNode& local) : local_(local) {}
+
+  void SleepUs(int64_t us) const;
+
+  // Waits for `us`, or until ReleaseStripes is called. The caller holds stripes.
+  void HoldStripes(int64_t us);
+  void ReleaseStripes() { stripe_releases_.fetch_add(1); }
+  int stripe_holders() const { return stripe_holders_.load(); }
+
+  // Waits while reads are paused. Each step of a long read calls it.
+  void BeforeDeferredReply();
+  void PauseReads(bool on) { reads_paused_.store(on); }
+  int paused_reads() const { return paused_reads_.load(); }
+
+ private:
+  const membership::LocalNode local_;
+  std::atomic<bool> reads_paused_{false};
+  std::atomic<int> paused_reads_{0};
+  std::atomic<int> stripe_holders_{0};
+  std::atomic<uint64_t> stripe_releases_{0};
+};
+
+}  // namespace kiwi::server

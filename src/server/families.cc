@@ -1,0 +1,85 @@
+// Lists the command families of all folders.
+
+#include <vector>
+
+#include "commands/core/spec.h"
+
+namespace kiwi::commands {
+
+// Each family has one row: ROW(Name) stands for NameCommands(), which a file of its own defines. COMMAND LIST
+// answers in this order.
+#define KIWI_FAMILIES(ROW) \
+  ROW(String)              \
+  ROW(Hash)                \
+  ROW(List)                \
+  ROW(Set)                 \
+  ROW(Zset)                \
+  ROW(ZsetAlgebra)         \
+  ROW(Geo)                 \
+  ROW(Sort)                \
+  ROW(Stream)              \
+  ROW(StreamRead)          \
+  ROW(StreamGroup)         \
+  ROW(StreamRemoval)       \
+  ROW(Bitmap)              \
+  ROW(Hyperloglog)         \
+  ROW(Generic)             \
+  ROW(Expire)              \
+  ROW(Scan)                \
+  ROW(Object)              \
+  ROW(Dump)                \
+  ROW(Connection)          \
+  ROW(Client)              \
+  ROW(Server)              \
+  ROW(KeyspaceAdmin)       \
+  ROW(Info)                \
+  ROW(Config)              \
+  ROW(Command)             \
+  ROW(Memory)              \
+  ROW(CommandLog)          \
+  ROW(Latency)             \
+  ROW(Debug)               \
+  ROW(Eval)                \
+  ROW(Script)              \
+  ROW(Function)            \
+  ROW(Transaction)         \
+  ROW(Raft)                \
+  ROW(Backup)              \
+  ROW(RaftBackup)          \
+  ROW(Wait)                \
+  ROW(Fault)               \
+  ROW(Divergence)          \
+  ROW(Ban)                 \
+  ROW(Upload)              \
+  ROW(Once)                \
+  ROW(MigrationLog)        \
+  ROW(Cluster)             \
+  ROW(Shard)               \
+  ROW(Acl)                 \
+  ROW(SharedState)         \
+  ROW(Sentinel)            \
+  ROW(Replication)         \
+  ROW(Sync)                \
+  ROW(Migrate)             \
+  ROW(Pubsub)
+
+#define KIWI_ROW(name) Family name##Commands();
+KIWI_FAMILIES(KIWI_ROW)
+#undef KIWI_ROW
+
+#ifdef KIWI_NEXT_BUILD  // kiwi-server-next, for the test of rolling upgrades
+Family NextBuildCommands();
+#endif
+
+std::vector<Family> AllFamilies() {
+  return {
+#define KIWI_ROW(name) name##Commands(),
+      KIWI_FAMILIES(KIWI_ROW)
+#undef KIWI_ROW
+#ifdef KIWI_NEXT_BUILD
+          NextBuildCommands(),
+#endif
+  };
+}
+
+}  // namespace kiwi::commands

@@ -1,0 +1,241 @@
+#include "shard/log/migration_log.h"
+
+#include <algorithm>
+#include <optional>
+#include <span>
+#include <utility>
+
+#include "base/fields.h"
+#include "base/hash.h"
+#include "base/thresholds.h"
+#include "commands/core/deferred_reply.h"
+#include "commands/core/spec.h"
+#include "commands/keys/value_transfer.h"
+#include "commands/types/effects.h"
+#include "keyspace/change.h"
+#include "keyspace/types/zset_value.h"
+#include "keyspace/uploads.h"
+#include "shard/log/shard_state.h"
+
+namespace kiwi::commands {
+namespace {
+
+constexpr std::string_view kStepCommand = "_shard-step";
+constexpr std::string_view kPurgeCommand = "_shard-purge";
+// The Unix offset of this shard's clock at the first chunk. All times of an import are converted by it.
+constexpr std::string_view kImportOffsetRecord = "shard:import-offset";
+constexpr std::string_view kFragmentsUpload = "shard:fragments";
+
+// Deletes a bounded number of keys, and takes the slots that have become empty out of the garbage.
+void PurgeSome(const Context& ctx, shard::ShardState& state) {
+  constexpr size_t kKeysMax = 2048;
+  // Nothing else removes the expired keys of these slots.
+  keyspace::AccessContext access = ctx.db.access();
+  access.now_ms = BeforeAllExpiry(0).now_ms;
+  keyspace::Db db(ctx.keyspace, 0, access);
+  std::vector<std::string> keys;
+  for (const auto [first, last] : state.garbage.ranges()) {
+    for (uint16_t slot = first; slot <= last; ++slot) {
+      db.ForEachInSlot(slot, [&](const keyspace::Object& object) {
+        keys.emplace_back(object.key());
+        return keys.size() < kKeysMax;
+      });
+      if (keys.size() < kKeysMax) continue;
+      for (const std::string& key : keys) db.Delete(key);
+      state.garbage = state.garbage & shard::SlotSet({slot, kSlotCount - 1});
+      return;
+    }
+  }
+  for (const std::string& key : keys) db.Delete(key);
+  state.garbage = {};
+}
+
+// Applies the entries of one chunk to the hidden keys of an import. Nobody hears of these changes.
+class ChunkApplier {
+ public:
+  ChunkApplier(const Context& ctx, const shard::Migration& import)
+      : ctx_(ctx), slots_(import.slots), access_(BeforeAllExpiry(0)) {
+    keyspace::Records& records = ctx.keyspace.records();
+    const keyspace::AccessContext& now = ctx.db.access();
+    if (import.chunks == 1) records.Set(kImportOffsetRecord, kiwi::Encode(now.unix_offset_ms));
+    if (const keyspace::Records::Text text = records.Find(kImportOffsetRecord))
+      access_.unix_offset_ms = kiwi::Decode<int64_t>(*text).value_or(0);
+    access_.log_index = now.log_index;
+    access_.access_s = static_cast<uint32_t>(now.now_ms / 1000);
+  }
+
+  // Some entries may have been applied after an error.
+  Status ApplyAll(std::string_view entries) {
+    const int64_t offset_ms = ctx_.db.access().unix_offset_ms;
+    if (offset_ms > access_.unix_offset_ms + kClockSkewMsMax ||
+        offset_ms < access_.unix_offset_ms - kClockSkewMsMax)
+      return {StatusCode::kAborted, "the clock of the target was set; try again"};
+    while (!entries.empty()) {
+      ChunkEntry entry;
+      if (!Get(&entries, &entry)) return Malformed();
+      if (const auto* const fragment = std::get_if<EntryFragment>(&entry)) {
+        if (fragment->offset == 0) ctx_.keyspace.uploads().Drop(kFragmentsUpload);
+        const uint64_t held = ctx_.keyspace.uploads().Append(
+            {kFragmentsUpload, fragment->entry_bytes, fragment->offset, fragment->bytes},
+            ctx_.now_ms());
+        if (held != fragment->offset + fragment->bytes.size()) return Malformed();
+        if (held < fragment->entry_bytes) continue;
+        keyspace::Uploads::Loan loan(ctx_.keyspace);
+        size_t size = 0;
+        const char* const bytes = loan.Take(kFragmentsUpload, &size);
+        std::string_view whole(bytes, size);
+        if (!Get(&whole, &entry) || !whole.empty() || std::holds_alternative<EntryFragment>(entry))
+          return Malformed();
+      }
+      if (const auto* const piece = std::get_if<KeyPiece>(&entry)) {
+        if (!Store(*piece)) return Malformed();
+      } else if (const auto* const write = std::get_if<RepeatedWrite>(&entry)) {
+        KIWI_RETURN_IF_ERROR(Repeat(*write));
+      }
+    }
+    return {};
+  }
+
+ private:
+  static Status Malformed() {
+    return {StatusCode::kInvalidArgument, "the target cannot decode a key or a write"};
+  }
+
+  bool Store(const KeyPiece& piece) {
+    if (!slots_.Contains(KeySlot(piece.key))) return false;
+    keyspace::Db db(ctx_.keyspace, 0, access_);
+    if (!piece.continues) db.Delete(piece.key);
+    if (piece.value.empty()) return true;
+    rdb::DecodedValue value;
+    if (!rdb::DecodeValue(piece.value, &value) || !std::in_range<int64_t>(piece.expire_unix_ms))
+      return false;
+    if (piece.is_tree && !piece.continues && value.type == keyspace::Type::kZset)
+      keyspace::ZsetWriter(db, piece.key).ConvertToTree({});
+    const auto unix_ms = static_cast<int64_t>(piece.expire_unix_ms);
+    return ExtendValue(
+        db, piece.key, value, unix_ms == 0 ? keyspace::kNoExpiry : access_.FromUnixMs(unix_ms),
+        {.idle_s = static_cast<int64_t>(piece.idle_s), .frequency = piece.frequency});
+  }
+
+  // Calls the handler itself, because the source has admitted the write, and the slot is not served here.
+  Status Repeat(const RepeatedWrite& write) {
+    const std::vector<std::string_view> args(write.args.begin(), write.args.end());
+    const Command* const command = args.empty() ? nullptr : CommandTable::Get().Find(args);
+    std::vector<int> keys;
+    if (command == nullptr || !IsRepeatable(*command) ||
+        !CommandTable::ArityOk(*command, args.size()) ||
+        !CommandTable::KeyPositions(*command, args, &keys)) {
+      return Malformed();
+    }
+    for (const int key : keys) {
+      if (!slots_.Contains(KeySlot(args[static_cast<size_t>(key)]))) return Malformed();
+    }
+    if (write.settings != DigestOfSettings(ctx_.keyspace.options())) {
+      return {StatusCode::kInvalidArgument,
+              "a setting that affects writes was changed meanwhile; try again"};
+    }
+    const keyspace::Cause cause = {.command = command->full_name, .args = args};
+    keyspace::AccessContext access = access_;
+    access.cause = &cause;
+    if (write.unix_ms) {
+      access.now_ms = access_.FromUnixMs(*write.unix_ms);
+      access.unix_offset_ms += write.drift_ms;
+      access.notes_access = true;
+    }
+    keyspace::Db db(ctx_.keyspace, 0, access);
+    std::string ignored;
+    protocol::ReplyWriter reply(&ignored, /*resp_version=*/2);
+    reply.set_limit(kMaxBytesAtOnce);
+    DeferredReply unread = DeferredReply::Unread();
+    Context context = {
+        .args = args, .db = db, .keyspace = ctx_.keyspace, .reply = reply, .deferred = &unread};
+    command->spec->handler(context);
+    return {};
+  }
+
+  const Context& ctx_;
+  const shard::SlotSet& slots_;
+  // Keys are stored at this moment, because only the source decides which have expired.
+  keyspace::AccessContext access_;
+};
+
+void ApplyMigrationStep(Context& ctx) {
+  ChangeShardState(ctx, [&ctx](shard::ShardState& state) -> Status {
+    std::optional<shard::Step> step = kiwi::Decode<shard::Step>(ctx.args[1]);
+    if (!step) return {StatusCode::kInvalidArgument, "the step is malformed"};
+    const keyspace::AccessContext& access = ctx.db.access();
+    const shard::Moment moment{.index = access.log_index,
+                               .unix_ms = access.ToUnixMs(access.now_ms),
+                               .last_flush = ctx.db.last_flush()};
+    const bool stores = IsNextChunk(state, *step);
+    KIWI_RETURN_IF_ERROR(ApplyStep(state, *step, moment));
+    // Empty slots leave the garbage at once, so that the first chunk need not wait.
+    if (step->kind == shard::StepKind::kBegin) PurgeSome(ctx, state);
+    if (!stores) return {};
+    const Status status = ChunkApplier(ctx, *CurrentImport(state)).ApplyAll(ctx.args[2]);
+    if (status.ok()) return {};
+    // The source learns of this at its next step.
+    step->kind = shard::StepKind::kGiveUp;
+    step->migration.error = status.message();
+    return ApplyStep(state, *step, moment);
+  });
+}
+
+void PurgeGarbage(Context& ctx) {
+  ChangeShardState(ctx, [&ctx](shard::ShardState& state) {
+    PurgeSome(ctx, state);
+    return Status();
+  });
+}
+
+constexpr CommandSpec kMigrationLogCommands[] = {
+    Spec(kStepCommand, ApplyMigrationStep, 3, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the keys that come with the step",
+          "Applies a step of a migration of slots."}),
+    Spec(kPurgeCommand, PurgeGarbage, 1, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(1)", "Deletes some keys of slots that the shard does not own."}),
+};
+
+}  // namespace
+
+std::vector<std::string> MakeStepCommand(const shard::Step& step, std::string keys) {
+  std::vector<std::string> args = {std::string(kStepCommand), kiwi::Encode(step)};
+  args.push_back(std::move(keys));
+  return args;
+}
+
+std::vector<std::string> MakePurgeCommand() { return {std::string(kPurgeCommand)}; }
+
+KeyPiece KeyPiece::Of(const keyspace::Db& db, const keyspace::Object& object, int64_t now_ms) {
+  const auto now_s = static_cast<uint32_t>(now_ms / 1000);
+  const int64_t unix_ms =
+      object.has_expiry() ? std::max<int64_t>(db.access().ToUnixMs(object.expire_at_ms()), 1) : 0;
+  return {.key = std::string(object.key()),
+          .expire_unix_ms = static_cast<uint64_t>(unix_ms),
+          .idle_s = object.access().IdleSeconds(now_s),
+          .frequency = object.access().Frequency(now_s, {.decay_minutes = 0}),
+          .is_tree =
+              object.type() == keyspace::Type::kZset && object.encoding() == keyspace::kZsetTree};
+}
+
+// A write whose effect is a whole value may read unnamed keys, or depend on the order of elements or on maxmemory.
+bool IsRepeatable(const Command& command) {
+  const CommandSpec& spec = *command.spec;
+  return command.Is(kWrite) && !command.Is(kInternal | kScript | kAllStripes) &&
+         !command.Is(Special::kMigrate) && spec.handler != nullptr &&
+         spec.effect != effects::State && spec.effect != effects::Restore;
+}
+
+uint32_t DigestOfSettings(const keyspace::KeyspaceOptions& options) {
+  std::string bytes;
+  for (const int64_t setting : {options.zset_max_listpack_entries, options.zset_max_listpack_value,
+                                options.hll_sparse_max_bytes, options.stream_node_max_bytes,
+                                options.stream_node_max_entries, options.proto_max_bulk_len}) {
+    Put(&bytes, setting);
+  }
+  return static_cast<uint32_t>(Checksum64(bytes));
+}
+
+Family MigrationLogCommands() { return {Group::kCluster, kMigrationLogCommands}; }
+
+}  // namespace kiwi::commands

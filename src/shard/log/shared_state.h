@@ -1,0 +1,56 @@
+// ACL users, function libraries and the replicated settings are the shared state of all shards. The first
+// shard holds it, and each other shard's log holds a copy. shard/shared/README.md follows a change.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "commands/core/command.h"
+#include "keyspace/keyspace.h"
+#include "keyspace/records.h"
+#include "shard/core/generation.h"
+
+namespace kiwi::commands {
+
+// <version> <state>: replaces a copy, unless it has this version or a later one.
+inline constexpr std::string_view kSharedCopyCommand = "_shared-copy";
+
+// The record holds a decimal number. The first shard has none until its first change.
+inline constexpr std::string_view kSharedVersionRecord = "shard:shared";
+
+// Returns the version of the shared state that a shard has. It never falls. It is at least 1 on the first
+// shard, and 0 on a shard that has no copy yet or in a cluster without shards. The caller holds a stripe.
+uint64_t SharedVersion(const keyspace::Records& records);
+// Returns the state for kSharedCopyCommand. The caller holds a stripe.
+std::string EncodeSharedState(keyspace::Keyspace& keyspace);
+
+std::vector<std::string> MakeSharedCopyCommand(const shard::SharedCopy& copy);
+// Returns the command with which a shard's generation begins, for identity::Ticket::commands. It follows those for users.
+std::vector<std::string> MakeGenerationCommand(const shard::GenerationStart& start);
+
+// `_config name value ...` changes all of these settings (keyspace/settings.h), or none.
+inline constexpr std::string_view kConfigCommand = "_config";
+// Like `_config`, but only until any setting was made. The first leader of a new cluster proposes it.
+inline constexpr std::string_view kFirstConfigCommand = "_config-first";
+
+// Returns the command `name` with the settings in which `wanted` differs from `present`.
+std::vector<std::string> MakeConfigCommand(std::string_view name,
+                                           const keyspace::KeyspaceOptions& present,
+                                           const keyspace::KeyspaceOptions& wanted);
+
+// Returns true for a well-formed internal write by which a client changes the shared state.
+bool IsSharedChange(const std::vector<std::string>& args);
+// Returns the records of the ACL users and of their version, or nothing if there are none. The caller holds a stripe.
+std::string EncodeUsers(const keyspace::Records& records);
+// Replaces those records by `encoded`. With `add`, users that it lacks stay, and an open default user replaces none.
+Status InstallEncodedUsers(keyspace::Records& records, std::string_view encoded, bool add = false);
+// Returns the command by which a generation begins with encoded users. It has no effect on a shard that has a
+// later version.
+std::vector<std::string> MakeKeepUsersCommand(std::string encoded, bool add);
+
+// Applies only the users and the version of `_shared-copy` or `_keep-users`. It ignores other commands.
+void CopySharedUsers(keyspace::Records& records, Args args);
+
+}  // namespace kiwi::commands

@@ -1,0 +1,171 @@
+// Runs the planner (shard/plan/planner.h) on the first shard's leader, and has the agents carry out
+// its actions, one at a time. On all other nodes it only forwards operators' questions to that
+// leader.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <string>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "shard/core/slots.h"
+#include "shard/core/state.h"
+#include "shard/plan/planner.h"
+#include "sharding/node/local_shard.h"
+
+namespace kiwi::shard {
+
+struct NodeHealth {
+  ShardId shard = kNoShard;
+  uint64_t node = 0;
+  Address address;  // It has the raft.port.
+  std::string host;
+  std::string zone;
+  int score = 0;  // It ranges from 0 to 100.
+  std::string reason;
+
+  static auto Fields(auto& h) {
+    return std::tie(h.shard, h.node, h.address, h.host, h.zone, h.score, h.reason);
+  }
+};
+
+struct PlanStep {
+  std::string action;  // It is "wait" if the description names an obstacle.
+  std::string description;
+  // Only migrations have the following fields.
+  ShardId source = kNoShard;
+  ShardId target = kNoShard;
+  SlotSet slots;
+  uint64_t bytes = 0;
+
+  static auto Fields(auto& s) {
+    return std::tie(s.action, s.description, s.source, s.target, s.slots, s.bytes);
+  }
+};
+
+struct SpareStatus {
+  Spare spare;
+  std::string host;
+  std::string zone;
+  std::string problem;  // It says why a free spare cannot be used now, or is empty.
+
+  static auto Fields(auto& s) { return std::tie(s.spare, s.host, s.zone, s.problem); }
+};
+
+struct ActionCount {
+  std::string_view action;  // The text is static.
+  uint64_t succeeded = 0;
+  uint64_t failed = 0;
+};
+
+// The numbers are part of the wire format.
+enum class BalancerQuestion : uint8_t {
+  kHealth,
+  kPlan,        // The next action and the first obstacle, regardless of the switch and the rests.
+  kMigrations,  // All that would even out the data, in the order in which they can run.
+  kSpares,
+};
+
+// Only the list that was asked for is filled.
+struct BalancerAnswer {
+  std::vector<NodeHealth> nodes;
+  std::vector<PlanStep> steps;
+  std::vector<SpareStatus> spares;
+
+  static auto Fields(auto& a) { return std::tie(a.nodes, a.steps, a.spares); }
+};
+
+// Thread-safe.
+class Balancer {
+ public:
+  // Called on the balancer's thread.
+  struct Sources {
+    std::function<std::vector<ReceivedReport>()> reports;
+    std::function<Policy()> policy;
+  };
+
+  // Registers the balancer's method with the bus.
+  Balancer(const LocalShard& local, Sources sources);
+
+  Status Start();
+  void Stop() { thread_.Stop(); }
+
+  // Returns how many actions of each kind have ended while this node led the first shard. Never
+  // waits.
+  std::vector<ActionCount> action_counts() const;
+  // Waits for the first shard's leader. Returns kBusy if a later call may succeed, and kInvalidArgument without shards.
+  Result<BalancerAnswer> Ask(BalancerQuestion question);
+
+ private:
+  // What the balancer has learned in this node's current term as leader.
+  struct Tenure {
+    uint64_t term = 0;
+    uint64_t first_index = 0;  // The directory is current once this entry is applied.
+    History history;
+    std::map<Address, SpareState> spares;
+    std::map<ShardId, SlotSizes> sizes;
+    int64_t sizes_ms = 0;  // `sizes` were fetched after this time
+    int64_t planned_ms = kLongAgoMs;
+    int64_t polled_ms = kLongAgoMs;
+    bool acting = false;
+    std::string obstacle;  // as last logged
+  };
+  struct Counts {
+    std::atomic<uint64_t> succeeded{0};
+    std::atomic<uint64_t> failed{0};
+  };
+
+  // Balancer's thread only.
+  void Tick();
+  // Returns true if this node leads the first shard. Begins a new tenure in a new term.
+  bool Leads();
+  Snapshot TakeSnapshot() const;
+  void Poll(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards);
+  void Balance(Snapshot* snapshot, const std::vector<ShardSurvey>& shards, const Policy& policy);
+  Decision Decide(Snapshot* snapshot, const std::vector<ShardSurvey>& shards, const Policy& policy);
+  Status FetchSizes(ShardId shard, Snapshot* snapshot);
+  void Begin(const Action& action);
+  void Finish(const Action& action, Status status);
+  void Count(const Action& action, const Status& status);
+  // Returns a callback that runs `task` on the balancer's thread, unless the tenure has ended.
+  Bus::Reply InTenure(std::function<void(const Result<std::string>&)> task);
+
+  Result<std::string> Answer(const std::string& bytes);
+  std::vector<NodeHealth> ListHealth() const;
+  std::vector<PlanStep> Plan();
+  Result<std::vector<PlanStep>> PlanMigrations();
+  std::vector<SpareStatus> ListSpares() const;
+
+  const LocalShard local_;
+  const Sources sources_;
+  Tenure tenure_;  // Balancer's thread only.
+  std::array<Counts, std::size(kActionNames)> counts_;
+  ServiceThread thread_;
+};
+
+// Gives the status page the health scores of all nodes without making it wait for the first shard.
+// Thread-safe. Causes no traffic unless it is read.
+class HealthCache {
+ public:
+  explicit HealthCache(const LocalShard& local) : local_(local) {}
+
+  // Returns the last answer of the first shard's leader, or an empty list if there is no recent
+  // one. Also requests a new answer, at most once a second, for a later call to return.
+  std::vector<NodeHealth> Read() KIWI_EXCLUDES(mu_);
+
+ private:
+  void Ask() KIWI_EXCLUDES(mu_);
+
+  const LocalShard local_;
+  Mutex mu_;
+  std::vector<NodeHealth> nodes_ KIWI_GUARDED_BY(mu_);
+  int64_t valid_until_ns_ KIWI_GUARDED_BY(mu_) = 0;  // monotonic, like the next field
+  int64_t next_question_ns_ KIWI_GUARDED_BY(mu_) = 0;
+};
+
+}  // namespace kiwi::shard

@@ -1,0 +1,83 @@
+// Decides whether this node may serve, by the rules of shard/core/check_in.h, and acts as the witness of other shards.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <optional>
+#include <string>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "identity/view.h"
+#include "shard/core/check_in.h"
+#include "sharding/node/local_shard.h"
+
+namespace kiwi::shard {
+
+// Thread-safe.
+class CheckInService {
+ public:
+  struct Host {
+    std::function<void(const identity::Bar&)> bar;  // Bars this node's disk. May block.
+    // Receives each new condition, perhaps with all stripes held. Must not block.
+    std::function<void(const identity::Condition&)> on_condition;
+    // Called repeatedly on a thread of the service while the cluster has a directory.
+    std::function<void()> on_sharded;
+  };
+
+  // Create the service before the node starts.
+  CheckInService(const LocalShard& local, Host host);
+
+  // Call before clients are served. Returns kConfig if raft.bootstrap is on although there are
+  // other shards.
+  Status Start(bool bootstrap);
+  void Stop();
+
+  // Never waits.
+  ShardView View() const KIWI_EXCLUDES(mu_);
+  // Lets this leader and its shard serve without the witness, after asking all shards. Returns
+  // kInvalidArgument if the shard is behind or barred.
+  Status Waive() KIWI_EXCLUDES(mu_);
+
+ private:
+  identity::Condition condition() const KIWI_EXCLUDES(mu_);
+  // Applies a verdict. A serving node does not go back to waiting, and only a verdict `from_leader`
+  // ends kBehind or kBarred.
+  void Settle(const identity::Condition& verdict, bool from_leader = false) KIWI_EXCLUDES(mu_);
+  bool HasWitness() const;
+  bool MayHaveForgottenShards() const;
+  ShardInfo OwnEntry() const;
+  // Returns this leader's Standing, after it has applied everything committed.
+  Result<Standing> Present();
+  // Asks another shard, and applies its verdict. Any shard may object, but only the witness
+  // confirms.
+  Status Ask(const Standing& own, ShardId other, int64_t timeout_ms);
+
+  // These run on presenter_.
+  void CheckInIfDue();
+  Status CheckIn();
+
+  // These run on witness_, which never waits for another shard's presenter_.
+  void Watch();
+  void AskGroup();
+  Result<std::string> Testify(const std::string& request);
+
+  const LocalShard local_;
+  const Host host_;
+  const uint64_t run_;
+  const int64_t started_ms_;
+  bool bootstrap_ = false;  // Constant once the threads run.
+  // Used only by presenter_.
+  std::optional<ShardInfo> presented_;
+  SlotMap slots_;
+  int64_t presented_ms_ = 0;
+  size_t turn_ = 0;
+  // Used only by witness_.
+  int64_t asked_group_ms_ = 0;
+  mutable Mutex mu_;
+  identity::Condition condition_ KIWI_GUARDED_BY(mu_);
+  ServiceThread presenter_;
+  ServiceThread witness_;
+};
+
+}  // namespace kiwi::shard

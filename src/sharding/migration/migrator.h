@@ -1,0 +1,164 @@
+// The source's side of migrations, which runs while this node leads its shard.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <deque>
+#include <map>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "shard/core/migration.h"
+#include "shard/core/state.h"
+#include "sharding/migration/key_reader.h"
+#include "sharding/migration/steps.h"
+
+namespace kiwi::shard {
+
+// Lets a backup keep this shard from giving slots away while all shards write their checkpoints.
+//
+// A migration must enter the gate before it freezes its slots. Holds live in one node's memory, and
+// expire. Losing one is safe, because a backup checks that it has every slot.
+//
+// Thread-safe. All times are monotonic.
+class HandoverGate {
+ public:
+  // Sets the time at which a hold ends. Returns kInvalidArgument if there are too many others.
+  Status Hold(uint64_t id, int64_t now_ms, int64_t until_ms) KIWI_EXCLUDES(mu_);
+  bool IsHeld(int64_t now_ms) KIWI_EXCLUDES(mu_);
+
+  // Returns false during a hold. Otherwise the gate is occupied until Leave is called.
+  bool Enter(int64_t now_ms) KIWI_EXCLUDES(mu_);
+  void Leave() KIWI_EXCLUDES(mu_);
+  bool occupied() const KIWI_EXCLUDES(mu_);
+
+ private:
+  void DropEnded(int64_t now_ms) KIWI_REQUIRES(mu_);
+
+  mutable Mutex mu_;
+  std::map<uint64_t, int64_t> until_ms_ KIWI_GUARDED_BY(mu_);  // by the id of the hold
+  bool occupied_ KIWI_GUARDED_BY(mu_) = false;
+};
+
+// Values that exports share with other threads.
+struct ExportControls {
+  std::atomic<Phase> pause{Phase::kQueued};  // kQueued pauses nothing.
+  std::atomic<uint64_t> keys_sent{0};
+  std::atomic<uint64_t> bytes_sent{0};
+  std::atomic<int64_t> frozen_at_ns{0};  // monotonic time of the last freeze
+  HandoverGate gate;
+};
+
+// Carries out an ExportDriver's actions on the source's leader, from the start of a migration to
+// its decision. Used by one thread. The pointers must outlive it.
+class Export {
+ public:
+  Export(const LocalShard& local, const ServiceThread* thread, Migration migration,
+         ExportControls* controls);
+
+  // Returns when the migration is decided, this node no longer leads, or the thread is stopping.
+  void Run();
+
+ private:
+  struct SentChunk {
+    Chunk chunk;
+    int64_t sent_unix_ms = 0;  // of the first attempt
+    Channel::Pending reply;
+  };
+
+  // Returns the migration's record, or nullopt if this export should end.
+  std::optional<Migration> Undecided() const;
+  Status Perform(const ExportDriver::Action& action);
+  void AwaitResume(Phase phase) const;
+
+  // Returns ok once the slots may be frozen.
+  Status Copy();
+  // Sends the changes until few are left.
+  Status CatchUp();
+  // Waits until no backup holds the gate, but at most for a second.
+  Status AwaitGate();
+  Status SendRound();
+  // Sends the next chunk, and waits while too many are in flight.
+  Status Push(Chunk chunk);
+  // Waits for the reply to the oldest chunk in flight. After a transient error, resends them all.
+  Status AwaitOldest();
+  Channel::Pending SendChunk(const Chunk& chunk, uint64_t number);
+  Status SendStep(const Step& step);
+  // Returns an error if the target's time in `reply` is too far from this shard's, or if this shard's clock has jumped.
+  Status CheckClocks(int64_t sent_unix_ms, std::string_view reply) const;
+  // Returns ok after a pause if a request that has failed with `error` should be sent again.
+  Status MayRetry(const Status& error);
+  int64_t TimeoutMs() const;
+
+  const LocalShard local_;
+  const ServiceThread& thread_;
+  const Channel channel_;
+  const Migration migration_;
+  ExportControls& controls_;
+  const int64_t unix_offset_ms_;  // the shard's clock offset at the start
+  KeyReader reader_;
+  std::deque<SentChunk> in_flight_;
+  uint64_t acknowledged_ = 0;  // chunks that the target has applied
+  // Monotonic times.
+  int64_t heard_ms_ = 0;     // the target's last reply
+  int64_t advanced_ms_ = 0;  // the target's last applied step
+  int64_t thaw_ms_ = 0;      // deadline of the freeze; 0 before it
+};
+
+// The numbers cover what this node has done as a leader since it started.
+struct MigrationStats {
+  uint64_t committed = 0;
+  uint64_t aborted = 0;
+  uint64_t keys_sent = 0;
+  uint64_t bytes_sent = 0;
+  int64_t last_wait_us = 0;  // It passed between the last freeze and the target's activation.
+};
+
+// Copies on one background thread, and tells the targets the outcomes on another, so that a long
+// copy does not delay them. One thread calls Start and Stop.
+class Migrator {
+ public:
+  // Create before the node starts.
+  explicit Migrator(const LocalShard& local);
+
+  Status Start();
+  void Stop();
+  MigrationStats stats() const;
+
+  // Queues a migration, and waits until it is in the log. Returns kInvalidArgument if the shard does not own the
+  // slots, migrates one of them already, or does not know the target.
+  Status Begin(ShardId target, const SlotSet& slots);
+  // Aborts all migrations from this shard that are not committed. Returns kInvalidArgument if there is none.
+  Status Cancel();
+  // Keeps this node from beginning to hand slots over for so long, in place of an earlier hold with this id.
+  // Returns kBusy if the hold is set, but a handover has begun before and not ended yet.
+  Status Hold(uint64_t id, int64_t duration_ms);
+  std::shared_ptr<const ShardState> state() const { return local_.store->state(); }
+  // Returns the name of the shard's leader, as far as it is known, or an empty string.
+  std::string LeaderName(ShardId id) const;
+  // Holds migrations at the end of kCopying or at the start of kFrozen, for tests. nullopt lets them go on.
+  void Pause(std::optional<Phase> phase) { controls_.pause = phase.value_or(Phase::kQueued); }
+
+ private:
+  void RunCurrentExport();
+  void FinishDecided();
+  Status Finish(const Migration& migration);
+  Status SendToTarget(const Step& step);
+
+  const LocalShard local_;
+  const Channel channel_{local_};
+  ExportControls controls_;
+  std::atomic<uint64_t> committed_{0};
+  std::atomic<uint64_t> aborted_{0};
+  std::atomic<int64_t> last_wait_us_{0};
+  // Monotonic time of the next attempt to tell each silent target of an abort.
+  std::map<ShardId, int64_t> retry_ms_;
+  ServiceThread exporter_;
+  ServiceThread finisher_;
+};
+
+}  // namespace kiwi::shard

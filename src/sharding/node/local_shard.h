@@ -1,0 +1,124 @@
+// The local parts that all services of a shard use, and their blocking calls.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <future>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/fields.h"
+#include "base/function_ref.h"
+#include "base/status.h"
+#include "base/thread.h"
+#include "identity/protocol.h"
+#include "keyspace/keyspace.h"
+#include "raft/node/node.h"
+#include "shard/core/directory_change.h"
+#include "shard/core/generation.h"
+#include "sharding/node/bus.h"
+#include "sharding/node/store.h"
+
+namespace kiwi::shard {
+
+// Blocking calls to the router and the store, which end when the node's services stop.
+//
+// Thread-safe. Callers must hold no stripe, and be neither a net loop nor the transport's thread.
+// While a worker waits, another thread takes its place, so a silent shard delays no other client.
+class Waiter {
+ public:
+  using Pending = std::future<Result<std::string>>;
+
+  // The pointers must outlive the waiter.
+  Waiter(raft::Node* node, Clock* clock, Store* store, Router* router)
+      : node_(*node), clock_(*clock), store_(*store), router_(*router) {}
+
+  // Makes all current and later waits fail with kUnavailable. Their requests may still take effect.
+  void Interrupt() { interrupted_ = true; }
+
+  // These return the results of Router::CallLeader and Store::ProposeFor.
+  Result<std::string> CallLeader(ShardId shard, Method method, std::string request,
+                                 int64_t timeout_ms);
+  Status Log(const std::vector<std::string>& args, const Actor& actor = {});
+
+  // The two halves of CallLeader, for callers with several requests in flight.
+  Pending SendToLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms);
+  Result<std::string> Await(Pending& pending);
+
+  // Waits until this node has applied all that its shard has committed, or fails with kBusy or kUnavailable.
+  Status AwaitApplied();
+  // Waits until a majority has synced all that this node has applied, or fails with kUnavailable.
+  Status AwaitSynced(int64_t timeout_ms);
+  // Calls `done` until it returns true, with pauses that grow to `pause_ms_max`. Returns false on a
+  // timeout or an interrupt.
+  bool Poll(int64_t timeout_ms, int64_t pause_ms_max, FunctionRef<bool()> done);
+
+ private:
+  // Calls `begin` with the callback that completes the result.
+  Pending Begin(FunctionRef<void(Bus::Reply)> begin);
+  // Calls `step`, which waits for a moment, until it returns true. Returns false if the wait is interrupted.
+  bool Repeat(FunctionRef<bool()> step);
+
+  raft::Node& node_;
+  Clock& clock_;
+  Store& store_;
+  Router& router_;
+  std::atomic<bool> interrupted_{false};
+};
+
+// Decodes a request or a reply. It passes an error on, and returns kSerialization for malformed bytes.
+template <typename T>
+Result<T> DecodeMessage(const Result<std::string>& bytes) {
+  if (!bytes.ok()) return bytes.status();
+  std::optional<T> value = Decode<T>(*bytes);
+  if (!value)
+    return Status(StatusCode::kSerialization, "another node has sent a malformed message");
+  return *std::move(value);
+}
+
+// All of these outlive the services. The bus and the Raft node stop after the services, and may call back
+// until then.
+struct LocalShard {
+  raft::Node* node = nullptr;
+  keyspace::Keyspace* keyspace = nullptr;
+  Clock* clock = nullptr;
+  Store* store = nullptr;
+  Bus* bus = nullptr;
+  Router* router = nullptr;
+  Waiter* waiter = nullptr;  // interrupted before the services stop
+  const Self* self = nullptr;
+  identity::Nodes* nodes = nullptr;
+  const std::atomic<bool>* serving = nullptr;
+
+  // A shard that has not checked in may be an older copy. It acts only as a witness.
+  bool serves() const { return *serving; }
+  Status CheckServes() const;  // Returns kBusy unless serves().
+  // Returns the shared state, with version 0 while a new cluster lacks its configured users. Waits
+  // for a stripe.
+  SharedCopy ReadShared() const;
+  int64_t NowMs() const { return clock->MonotonicNs() / 1'000'000; }  // monotonic
+
+  // The following methods block, and return kBusy if a later attempt may succeed.
+  //
+  // Returns once a majority has synced everything that this leader has applied.
+  Status SyncChanges() const;
+  // Logs the change if it would have an effect, and returns whether it did. Does not wait for a
+  // sync.
+  Result<bool> LogIfNew(const DirectoryChange& change) const;
+  // Returns once a majority has synced the change. Passes on the errors of ApplyDirectoryChange.
+  Status LogDurably(const DirectoryChange& change, const Actor& actor = {}) const;
+};
+
+// Returns the bytes of each slot, including the hidden ones. The caller must hold no stripe; the
+// call waits for each.
+std::vector<uint64_t> MeasureSlots(keyspace::Keyspace& keyspace);
+
+// Estimates from a sample which fraction of the served bytes maxmemory-policy may evict. Returns 0
+// without maxmemory. Locks stripes like MeasureSlots.
+double EvictableShare(keyspace::Keyspace& keyspace);
+
+}  // namespace kiwi::shard

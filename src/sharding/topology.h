@@ -1,0 +1,48 @@
+// What clients read the shape of a cluster from, in the words of Redis 7.0: CLUSTER SLOTS, SHARDS,
+// NODES, INFO and LINKS.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "commands/core/cluster_state.h"
+#include "protocol/reply_writer.h"
+#include "shard/core/slots.h"
+#include "sharding/directory/directory_service.h"
+
+namespace kiwi::commands {
+
+struct ShardTopology {
+  ClusterState cluster;  // Its field `own` is 0 unless this node is a member.
+  shard::SlotSet slots;
+  uint64_t epoch = 0;  // No two shards have the same one.
+};
+
+// All shards as a cluster client sees them. A cluster without shards appears as one shard.
+struct ClusterTopology {
+  std::vector<ShardTopology> shards;
+  size_t own_index = 0;
+
+  const ShardTopology& own() const { return shards[own_index]; }
+};
+
+// Joins the live state of this node's cluster with what the node knows of other shards. `known` may be null.
+// With `tls`, each node's `port` is its TLS port.
+//
+// In a sharded cluster, a shard without a leader keeps its slots and has a failed master, because clients
+// refuse a map that lacks slots.
+ClusterTopology DescribeTopology(const ClusterState& own, const shard::KnownShards* known,
+                                 bool tls);
+
+// Lists the leader first, and then only replicas that work: clients take every address for usable.
+void WriteClusterSlots(const ClusterTopology& topology, protocol::ReplyWriter& reply);
+void WriteClusterShards(const ClusterTopology& topology, protocol::ReplyWriter& reply);
+std::string ClusterNodesText(const ClusterTopology& topology);
+std::string ClusterNodeLine(const ShardTopology& shard, const ClusterNode& node);
+std::string ClusterInfoText(const ClusterTopology& topology);
+// Lists both directions for each other node that CLUSTER NODES shows as connected.
+void WriteClusterLinks(const ClusterTopology& topology, protocol::ReplyWriter& reply);
+
+}  // namespace kiwi::commands
