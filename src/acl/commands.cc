@@ -13,7 +13,6 @@
 #include "base/numbers.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
-#include "commands/core/command_names.h"
 #include "commands/core/introspection.h"
 #include "commands/core/redact.h"
 #include "commands/core/server_view.h"

@@ -9,9 +9,9 @@
 #include "base/numbers.h"
 #include "base/text.h"
 #include "commands/core/args.h"
-#include "commands/core/command_names.h"
 #include "commands/core/key_access.h"
 #include "commands/core/once_call.h"
+#include "commands/core/spec.h"
 
 namespace kiwi::acl {
 

@@ -15,7 +15,7 @@
 #include "base/text.h"
 #include "commands/core/args.h"
 #include "commands/core/command.h"
-#include "commands/core/command_names.h"
+#include "commands/core/spec.h"
 
 namespace kiwi::acl {
 namespace {

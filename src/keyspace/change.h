@@ -2,6 +2,7 @@
 // blocked clients and keyspace notifications.
 #pragma once
 
+#include <array>
 #include <atomic>
 #include <cstdint>
 #include <span>
@@ -16,14 +17,19 @@ namespace kiwi::keyspace {
 
 class ChangeListener;
 
+struct KeyEvent {
+  char event_class = 0;  // One of kEventClasses.
+  std::string_view name;
+};
+
 // The command that is changing keys. Lives for the call of its handler.
 struct Cause {
-  std::string_view command;                     // "client|getname" form, lower case
-  uint64_t client_id = 0;                       // 0 unless the client is connected to this node
-  std::span<const std::string_view> args = {};  // including the command's name
-  mutable std::string_view also = {};           // an event in addition to the command's own
-  mutable ChangeListener* at_end = nullptr;     // its OnCommandDone is called after the handler
-  mutable uint64_t last_key = 0;                // hash of the key that it changed last
+  std::string_view command;                       // "client|getname" form, lower case
+  uint64_t client_id = 0;                         // 0 unless the client is connected to this node
+  std::span<const std::string_view> args = {};    // including the command's name
+  mutable std::array<KeyEvent, 2> reported = {};  // for the next change (commands::ReportEvents)
+  mutable ChangeListener* at_end = nullptr;       // its OnCommandDone is called after the handler
+  mutable uint64_t last_key = 0;                  // hash of the key that it changed last
   // Non-null while commands are followed (Keyspace::FollowCommands). If the arguments do not
   // determine the result, the handler adds equivalent commands here.
   std::vector<std::vector<std::string>>* effects = nullptr;

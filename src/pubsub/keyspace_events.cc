@@ -14,27 +14,17 @@ void KeyspaceEvents::OnKeyChanged(const keyspace::KeyChange& change) {
   if (change.cause == nullptr || !(Wanted(~int64_t{0}) || feed_.any())) [[likely]]
     return;
   change.cause->at_end = this;
-  // A value that changes its encoding, or is stored over another one, changes more than once.
-  const bool again =
-      !changed_.empty() && changed_.back().db == change.db && changed_.back().key == change.key;
-  if (!again) {
-    changed_.push_back(
-        {.db = change.db, .key = std::string(change.key), .created = change.created});
-  }
-  if (!change.cause->also.empty()) changed_.back().also = std::exchange(change.cause->also, {});
-  changed_.back().exists = change.object != nullptr;
-  changed_.back().expires = change.object != nullptr && change.object->has_expiry();
+  commands::AddChange(change, &changed_);
 }
 
 void KeyspaceEvents::OnCommandDone(const keyspace::Db& db) {
   const std::vector<commands::ChangedKey> changed = std::exchange(changed_, {});
   if (feed_.any()) feed_.NoteCommand(db, changed);
   if (!Wanted(~int64_t{0})) return;
-  commands::ForEachKeyEvent(
-      changed, *db.access().cause,
-      [&](const commands::ChangedKey& change, char event_class, std::string_view event) {
-        Publish(event_class, event, change.db, change.key);
-      });
+  commands::ForEachKeyEvent(changed, *db.access().cause,
+                            [&](const commands::ChangedKey& change, keyspace::KeyEvent event) {
+                              Publish(event.event_class, event.name, change.db, change.key);
+                            });
 }
 
 void KeyspaceEvents::OnKeyExpired(int db, std::string_view key) {

@@ -3,7 +3,6 @@
 #include <vector>
 
 #include "base/thresholds.h"
-#include "commands/core/short_calls.h"
 
 namespace kiwi::request {
 

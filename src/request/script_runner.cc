@@ -8,7 +8,6 @@
 #include "base/thresholds.h"
 #include "commands/core/pubsub_view.h"
 #include "commands/core/renames.h"
-#include "commands/scripting/receiver_counts.h"
 #include "commands/scripting/script_host.h"
 #include "request/errors.h"
 #include "request/thread_state.h"

@@ -11,21 +11,52 @@ namespace kiwi::commands {
 namespace {
 
 constexpr size_t kMaxReplyBytes = size_t{1} << 30;
-constexpr size_t kMinBulkBytes = 6;  // "$0", two line ends
+constexpr size_t kMinBulkBytes = 6;  // An empty bulk string.
 constexpr std::string_view kReplyTooLarge = "ERR the reply would exceed 1 GB; ask for less at once";
 
 }  // namespace
 
-bool EqualsIgnoreCase(std::string_view text, std::string_view lower) {
-  if (text.size() != lower.size()) return false;
-  for (size_t i = 0; i < text.size(); ++i) {
-    const char c = text[i];
-    if ((c >= 'A' && c <= 'Z' ? static_cast<char>(c | 0x20) : c) != lower[i]) return false;
+std::string_view UpToNul(std::string_view text) { return text.substr(0, text.find('\0')); }
+
+Args ArgParser::Take(uint64_t count, std::string_view error) {
+  if (count > rest().size()) {
+    Fail(error);
+    return {};
   }
-  return true;
+  const Args taken = rest().first(count);
+  at_ += count;
+  return taken;
 }
 
-std::string_view UpToNul(std::string_view text) { return text.substr(0, text.find('\0')); }
+int64_t ArgParser::Int(std::string_view error) {
+  int64_t value = 0;
+  Require(ParseInt64(Next(), &value), error);
+  return value;
+}
+
+int64_t ArgParser::IntAtLeast(int64_t min, std::string_view error) {
+  const int64_t value = Int(error);
+  Require(value >= min, error);
+  return std::max(value, min);
+}
+
+int64_t ArgParser::IntBetween(int64_t min, int64_t max) {
+  const int64_t value = Int();
+  if (value >= min && value <= max) return value;
+  Fail("ERR value is out of range, value must between " + std::to_string(min) + " and " +
+       std::to_string(max));
+  return min;
+}
+
+double ArgParser::Double(std::string_view error) {
+  double value = 0;
+  Require(ParseDouble(Next(), &value), error);
+  return value;
+}
+
+void ArgParser::Fail(std::string_view error) {
+  if (ok()) error_ = error;
+}
 
 bool IntArg(Context& ctx, std::string_view text, int64_t* value) {
   if (ParseInt64(text, value)) return true;
@@ -39,26 +70,16 @@ bool CountArg(Context& ctx, std::string_view text, int64_t* count) {
   return false;
 }
 
-bool CardLimitArg(Context& ctx, size_t at, int64_t* limit) {
-  for (; at < ctx.args.size(); at += 2) {
-    if (!EqualsIgnoreCase(ctx.args[at], "limit") || at + 1 == ctx.args.size()) {
-      ctx.reply.Error(kSyntaxError);
-      return false;
-    }
-    if (!ParseInt64(ctx.args[at + 1], limit) || *limit < 0) {
-      ctx.reply.Error("ERR LIMIT can't be negative");
-      return false;
-    }
-  }
-  return true;
+bool RangeArg(Context& ctx, std::string_view text, int64_t min, int64_t max, int64_t* value) {
+  ArgParser parser({&text, 1}, 0);
+  *value = parser.IntBetween(min, max);
+  return parser.Check(ctx);
 }
 
-bool RangeArg(Context& ctx, std::string_view text, int64_t min, int64_t max, int64_t* value) {
-  if (!IntArg(ctx, text, value)) return false;
-  if (*value >= min && *value <= max) return true;
-  ctx.reply.Error("ERR value is out of range, value must between " + std::to_string(min) + " and " +
-                  std::to_string(max));
-  return false;
+bool IsFlushMode(Args args, size_t at) {
+  ArgParser parser(args, at);
+  if (!parser.Eat("async")) parser.Eat("sync");
+  return parser.done();
 }
 
 bool DbArg(Context& ctx, std::string_view text, int* index) {

@@ -1,9 +1,14 @@
-// What handlers share: reading arguments, looking keys up by type, and the error texts that many
-// commands have in common. A function that returns bool has written the error reply when it returns
-// false; the handler then just returns.
+// Argument parsing, typed key lookups and common error texts for handlers.
+//
+// A function that takes a Context and returns bool has replied with an error if it returns false.
+// The handler then just returns.
 #pragma once
 
+#include <algorithm>
+#include <cstddef>
 #include <cstdint>
+#include <optional>
+#include <string>
 #include <string_view>
 
 #include "commands/core/command.h"
@@ -27,57 +32,186 @@ inline int64_t MaxStringBytes(const Context& ctx) {
   return ctx.keyspace.Get(&keyspace::KeyspaceOptions::proto_max_bulk_len);
 }
 
-// ASCII only; `lower` is in lower case.
-bool EqualsIgnoreCase(std::string_view text, std::string_view lower);
-// Up to the first NUL: how Redis prints an argument inside an error text.
+// Compares ASCII letters without regard to case. `lower` must be in lower case.
+inline bool EqualsIgnoreCase(std::string_view text, std::string_view lower) {
+  if (text.size() != lower.size()) return false;
+  for (size_t i = 0; i < text.size(); ++i) {
+    const char c = text[i];
+    if ((c >= 'A' && c <= 'Z' ? static_cast<char>(c | 0x20) : c) != lower[i]) return false;
+  }
+  return true;
+}
+// Cuts `text` at its first NUL, as Redis does when it quotes an argument in an error.
 std::string_view UpToNul(std::string_view text);
 
+// One row of a table of alternatives, such as MIN | MAX. `word` is in lower case.
+template <typename T>
+struct Keyword {
+  std::string_view word;
+  T value;
+};
+
+template <typename T, size_t kCount>
+std::optional<T> FindKeyword(std::string_view text, const Keyword<T> (&keywords)[kCount]) {
+  for (const Keyword<T>& keyword : keywords) {
+    if (EqualsIgnoreCase(text, keyword.word)) return keyword.value;
+  }
+  return std::nullopt;
+}
+
+// Reads arguments from left to right:
+//
+//   ArgParser parser(ctx.args, 2);
+//   while (parser.More()) {
+//     if (parser.Eat("count", 1)) {
+//       count = parser.Int();
+//     } else if (!parser.EatFlag("justid", &only_ids)) {
+//       parser.Reject();
+//     }
+//   }
+//   if (!parser.Check(ctx)) return;
+//
+// The parser keeps the first error, so the order of the calls is the order of the errors. Every
+// method stays safe after an error, but its result is then meaningless. Parsing needs no Context,
+// so a handler shares its parsing function with the other functions in its row (find_keys,
+// is_short). Keywords are given in lower case and match in any case. `args` must outlive the parser.
+class ArgParser {
+ public:
+  ArgParser(Args args, size_t first) : args_(args), at_(std::min(first, args.size())) {}
+
+  bool done() const { return at_ == args_.size(); }
+  // Returns true if arguments are left and there was no error.
+  bool More() const { return ok() && !done(); }
+  size_t position() const { return at_; }
+  Args rest() const { return args_.subspan(at_); }
+  std::string_view Peek() const { return done() ? std::string_view() : args_[at_]; }
+
+  // --- options: each consumes a keyword only if it is next and `values` arguments follow it ---
+
+  bool Eat(std::string_view word, size_t values = 0) {
+    if (rest().size() <= values || !EqualsIgnoreCase(args_[at_], word)) return false;
+    ++at_;
+    return true;
+  }
+  template <typename T, size_t kCount>
+  std::optional<T> Eat(const Keyword<T> (&keywords)[kCount], size_t values = 0) {
+    if (rest().size() <= values) return std::nullopt;
+    const std::optional<T> value = FindKeyword(args_[at_], keywords);
+    if (value) ++at_;
+    return value;
+  }
+  bool EatFlag(std::string_view word, bool* flag) { return Eat(word) && (*flag = true); }
+  // Fails with a syntax error if *chosen already holds another of the alternatives.
+  template <typename T, size_t kCount>
+  bool EatExclusive(const Keyword<T> (&keywords)[kCount], std::optional<T>* chosen,
+                    size_t values = 0) {
+    const std::optional<T> value = Eat(keywords, values);
+    if (!value) return false;
+    Require(!*chosen || *chosen == value);
+    *chosen = value;
+    return true;
+  }
+
+  // --- values: a missing one is a syntax error, and a malformed one fails with `error` ---
+
+  std::string_view Next() {
+    Require(!done());
+    return done() ? std::string_view() : args_[at_++];
+  }
+  // Returns no arguments if fewer than `count` are left.
+  Args Take(uint64_t count, std::string_view error = kSyntaxError);
+  template <typename T, size_t kCount>
+  T Choose(const Keyword<T> (&keywords)[kCount], std::string_view error = kSyntaxError) {
+    const std::optional<T> value = FindKeyword(Next(), keywords);
+    Require(value.has_value(), error);
+    return value.value_or(keywords[0].value);
+  }
+  int64_t Int(std::string_view error = kNotInteger);
+  // Fails with `error` also for an integer below `min`, and then returns `min`.
+  int64_t IntAtLeast(int64_t min, std::string_view error);
+  // Fails with an error that names the inclusive bounds, and then returns `min`.
+  int64_t IntBetween(int64_t min, int64_t max);
+  double Double(std::string_view error = kNotFloat);
+
+  // --- errors ---
+
+  // Has no effect after an earlier error, or if `error` is empty.
+  void Fail(std::string_view error = kSyntaxError);
+  void Require(bool condition, std::string_view error = kSyntaxError) {
+    if (!condition) Fail(error);
+  }
+  // Fails, and skips the next argument.
+  void Reject(std::string_view error = kSyntaxError) {
+    Fail(error);
+    Next();
+  }
+  bool ok() const { return error_.empty(); }
+  const std::string& error() const { return error_; }
+  // Returns ok(), and replies with the error if there is one.
+  [[nodiscard]] bool Check(Context& ctx) const {
+    if (!ok()) ctx.reply.Error(error_);
+    return ok();
+  }
+
+ private:
+  Args args_;
+  size_t at_;
+  std::string error_;
+};
+
 bool IntArg(Context& ctx, std::string_view text, int64_t* value);
-// Within [min, max]; outside of it the error names the bounds, as Redis's getRangeLong does.
+// Parses an integer in [min, max], like ArgParser::IntBetween.
 bool RangeArg(Context& ctx, std::string_view text, int64_t min, int64_t max, int64_t* value);
-// How many to take away: not negative.
+// Parses a count that must not be negative.
 bool CountArg(Context& ctx, std::string_view text, int64_t* count);
-// Reads the LIMIT of SINTERCARD and ZINTERCARD, if there is one, from args[at] on.
-bool CardLimitArg(Context& ctx, size_t at, int64_t* limit);
-// A database's number: an int within the configured count.
+// Parses the index of an existing database.
 bool DbArg(Context& ctx, std::string_view text, int* index);
 
-// Looks the key up and notes the access. True: *object is null (missing) or of that type.
+// Returns true if the arguments from args[at] on are ASYNC, SYNC or nothing. Kiwi treats all alike.
+bool IsFlushMode(Args args, size_t at);
+
+// Looks up the key and notes the access. Sets *object to null if the key is missing, and fails if
+// it holds another type.
 bool FindOfType(Context& ctx, std::string_view key, keyspace::Type type,
                 const keyspace::Object** object);
 
-// "ERR wrong number of arguments for '<name>' command", for shapes that an arity cannot express.
+// Replies with the error for a wrong number of arguments, where the row's arity cannot express the
+// rule.
 void ReplyArityError(Context& ctx, std::string_view name);
 
-// Converts an expiry argument, relative or in Unix time, to a time of the replicated clock. Errors: not an
-// integer; "invalid expire time in '<name>' command" if it overflows or, with `positive_only`, is not above 0.
 struct ExpireUnit {
-  bool seconds = false;
-  bool relative = false;
+  bool seconds = false;   // Otherwise milliseconds.
+  bool relative = false;  // Otherwise Unix time.
+
+  bool operator==(const ExpireUnit&) const = default;
 };
+// Converts an expiry argument to a time of the replicated clock. Fails with "invalid expire time
+// in '<name>' command" if the time overflows, or if `positive_only` is set and it is not above 0.
 bool ExpireArg(Context& ctx, std::string_view text, ExpireUnit unit, bool positive_only,
                std::string_view name, int64_t* at_ms);
 
-// Bounds replies that can be far larger than request and data together (MGET of one big key many
-// times, HRANDFIELD with a negative count): a server that runs out of memory helps nobody.
+// Limits a reply that can be far larger than the request and the data together, such as MGET of one
+// large key many times, or HRANDFIELD with a negative count.
 class ReplyBound {
  public:
   explicit ReplyBound(Context& ctx) : ReplyBound(ctx.reply, ctx.deferred) {}
   explicit ReplyBound(protocol::ReplyWriter& reply, DeferredReply* deferred = nullptr);
-  // Before anything is written: false when so many bulk strings cannot fit; the error is written.
+  // Returns false, after replying with an error, if this many bulk strings cannot fit. Call it
+  // before writing anything.
   bool Admits(uint64_t bulks);
-  // True: the reply was taken back and replaced by an error; return at once.
+  // Returns true if the reply grew too large and was replaced by an error. The handler must then
+  // return.
   bool Exceeded();
-  // Removes all that was written or deferred since the construction.
+  // Removes everything that was written or deferred since construction.
   void TakeBack();
 
  private:
-  size_t Bytes() const;  // written, and left to the rest
+  size_t Bytes() const;  // Written or deferred.
 
   protocol::ReplyWriter& reply_;
   DeferredReply* const deferred_;
   const size_t begin_;
-  const size_t parts_;  // of the rest, before it
+  const size_t parts_;  // Deferred parts that precede this reply.
   const size_t before_;
 };
 

@@ -1,5 +1,6 @@
-// How a command waits that finds nothing to take: BLPOP and its kin. The handler itself never waits: it
-// answers null, as inside MULTI. Waiting is the server's part (blocked_clients.h).
+// Describes how a command such as BLPOP waits. The handler itself never waits: if it finds nothing,
+// it replies with null, as it does inside MULTI. The request path does the waiting
+// (request/blocking).
 #pragma once
 
 #include <cstddef>
@@ -14,33 +15,35 @@
 
 namespace kiwi::commands {
 
-// Valkey refuses a timeout that overflows when the Unix time is added. This limit needs no clock.
+// Valkey refuses a timeout that overflows when added to the Unix time. This limit does the same
+// without a clock.
 inline constexpr int64_t kTimeoutMsMax = INT64_MAX - (int64_t{1} << 41);
 inline constexpr std::string_view kTimeoutOutOfRange = "ERR timeout is out of range";
 
 struct Blocking {
   static constexpr size_t kAllClients = SIZE_MAX;
-  // With needs_key: all clients are told that the group they wait for is gone.
+  // Returned by `servable` if the consumer group of a queue no longer exists. Requires needs_key.
   static constexpr size_t kGone = SIZE_MAX;
 
-  keyspace::Type type;  // of the keys that it waits for
-  // Returns how many clients of a queue (see below) a key of that type can serve at once.
+  keyspace::Type type;  // Type of the awaited keys.
+  // Returns how many clients of `queue` the value can serve now.
   size_t (*servable)(const keyspace::Object& object, std::string_view queue);
-  // Changes when something comes to the key; else its changes serve nobody. Null: every change may.
+  // Returns a number that changes whenever the value gains something to serve. If null, any change
+  // may serve a client.
   uint64_t (*version)(const keyspace::Object& object) = nullptr;
-  // Returns true if the command would answer at once, by what it waits for or by an error. The stripes of its
-  // keys are held.
+  // Returns true if the command would reply at once, with data or with an error. The caller holds
+  // the stripes of its keys.
   bool (*ready)(Args args, const keyspace::Db& db);
-  // Returns how long to wait in milliseconds, 0 for ever. Empty: not at all, or the arguments are wrong;
-  // the handler answers.
+  // Returns the timeout in milliseconds, or 0 for none. Returns nullopt if the call does not wait,
+  // or if its arguments are malformed.
   std::optional<int64_t> (*timeout_ms)(Args args);
-  // Returns the queue within a key: its clients are served one after the other, apart from the clients of other
-  // queues. Null: the key has one queue.
+  // Names the queue of the call within a key. Each queue is served in order, independently of the
+  // others. If null, a key has one queue.
   std::string (*queue)(Args args) = nullptr;
-  // Returns the arguments with which the command goes on waiting. Null: they stay.
+  // Returns the arguments to use for later attempts. If null, the arguments stay as they are.
   std::vector<std::string> (*resolve)(Args args, const keyspace::Db& db) = nullptr;
-  bool first_key_only = false;  // it does not wait for the keys behind
-  bool needs_key = false;       // it ends with an error when the key goes
+  bool first_key_only = false;  // Waits only for the first key.
+  bool needs_key = false;       // Fails when the key is deleted.
 };
 
 }  // namespace kiwi::commands

@@ -57,8 +57,8 @@ Cost CostOfStream(const keyspace::Stream& stream) {
 
 bool HasCursor(const Object& object) { return RowOf(object.type()).cursor != nullptr; }
 
-// Returns the cost of reading and copying a whole value. This walks the value, which takes a small
-// part of that work.
+// Returns the cost of reading and copying a whole value. The estimate walks the value, which is
+// cheap compared with that cost.
 Cost CostOfValue(const Object* object) {
   Cost cost;
   if (object == nullptr) return cost;
@@ -99,8 +99,7 @@ class NamedValues {
 
   const std::vector<const Object*>& sources() const { return sources_; }
 
-  // Returns the cost of a call that has the cost `result` for reading, and stores the result if it
-  // has a target.
+  // Adds the cost of storing a result in the target, if there is one, to the cost of computing it.
   Cost Storing(const Cost& result) const {
     const Cost replaced = CostOfValue(target_);
     return {.work = kElementWork + result.work + replaced.work,
@@ -128,7 +127,8 @@ Cost ExcessOf(const Command& command, Args args, const Db& db) {
 }
 
 // The excess must fit, but the cost that is proportional to the keys may overdraw the budget. An
-// estimate may walk the keys, so none is made after that. `adjust` may lower the estimates.
+// estimate may walk the keys, so none is made once the budget is overdrawn. `adjust` may lower the
+// estimates.
 bool TakeEstimates(const Command& command, Args args, const Db& db, Budget& budget,
                    FunctionRef<Cost(Cost)> adjust) {
   const CostFunction cost = CostFunctionOf(command);
@@ -249,7 +249,7 @@ int64_t GrowthOfStoredArgs(const Command& command, Args args, const Db& db) {
   if (object == nullptr) return growth;
   growth -= ElementGrowth(args[1].size());
   if (object->type() == keyspace::Type::kString && (command.spec->key_flags & kKeyInsert) == 0) {
-    growth -= ElementGrowth(StringLength(*object));  // The arguments take its place.
+    growth -= ElementGrowth(StringLength(*object));  // The new value replaces the old one.
   }
   return std::max<int64_t>(growth, 0);
 }
@@ -267,6 +267,18 @@ bool TransactionEstimate::Add(const Command& command, Args args, int64_t db_inde
     counted += cost.growth;
     return cost;
   });
+}
+
+uint64_t GrowthOfStringTo(uint64_t end, Args args, const Db* db) {
+  const uint64_t overhead = GrowthOfArgs(args);
+  const uint64_t grown = Allocated(end + end / 3);  // An existing string gets spare capacity.
+  if (db == nullptr) return overhead + grown;
+  const Object* const object = db->FindNoTouch(args[1]);
+  if (object == nullptr || object->type() != keyspace::Type::kString) {
+    return overhead + Allocated(end);
+  }
+  if (end <= StringLength(*object)) return overhead;
+  return overhead + grown - std::min<uint64_t>(grown, object->memory_bytes());
 }
 
 }  // namespace kiwi::commands

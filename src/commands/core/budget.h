@@ -1,9 +1,11 @@
-// Bounds the work and the growth of one unit: a command, a transaction or a script call. Every node
-// applies a unit, and applies it again after a restart, so a runaway unit would destroy the cluster
-// (docs/decisions/047-bounded-apply.md).
+// Bounds the work and the memory growth of one unit: a command, a transaction or a script call.
+// Every node applies a unit, and applies it again after a restart, so a runaway unit would destroy
+// the cluster (docs/decisions/047-bounded-apply.md).
 //
-// All nodes must refuse the same call. So costs are computed from arguments, element counts and value
-// lengths only: never from time, allocated memory, or the reply that one node writes for its client.
+// All nodes must refuse the same call. So a Cost is computed only from arguments, element counts
+// and value lengths, never from time, allocated memory, or the reply that one node writes for its
+// client. The Growth functions at the end are different: they estimate allocated memory for
+// maxmemory, on one node, before a write enters the log.
 #pragma once
 
 #include <cstddef>
@@ -12,6 +14,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/thresholds.h"
 #include "commands/core/command.h"
 
 namespace kiwi::commands {
@@ -25,20 +28,18 @@ inline constexpr std::string_view kTransactionOverBudget =
 inline constexpr int64_t kElementWork = 100;
 inline constexpr int64_t kElementGrowth = 32;
 
-// Returns the work of copying so many bytes.
 constexpr int64_t CopyWork(size_t bytes) { return static_cast<int64_t>(bytes / 16); }
-// Returns the growth of storing one element of so many bytes.
 constexpr int64_t ElementGrowth(size_t bytes) {
   return static_cast<int64_t>(bytes) + kElementGrowth;
 }
 
 struct Cost {
-  int64_t work = 0;              // One unit is about 5 ns, the time of a Lua instruction.
-  int64_t growth = 0;            // These are bytes of values, kept or temporary.
-  std::string_view target = {};  // The call replaces or extends this key.
+  int64_t work = 0;              // In units of about 5 ns, the time of a Lua instruction.
+  int64_t growth = 0;            // Bytes of values, kept or temporary.
+  std::string_view target = {};  // The key that the call replaces or extends.
 };
 
-// Holds what a unit may still use. One thread uses it at a time.
+// The work and growth that a unit may still use. Not thread-safe.
 class Budget {
  public:
   // Starts with the limits of the keyspace's settings.
@@ -67,27 +68,30 @@ class Budget {
 
 // --- for handlers ---
 
-// Takes what a handler has used from the budget of its transaction or script, which may be null.
+// Charges the budget of the handler's transaction or script. `budget` may be null.
 inline void Spend(Budget* budget, const Cost& cost) {
   if (budget != nullptr) budget->Spend(cost);
 }
 // Returns a copy of the unit's budget with the allowance added, for a handler that learns its cost
 // only while it reads its input.
 Budget BudgetWith(const Context& ctx, const Cost& allowance);
-// Replies with kOverBudget and exhausts the unit's budget. The handler has changed nothing.
+// Replies with kOverBudget and exhausts the unit's budget. The handler must not have changed
+// anything.
 void RefuseOverBudget(Context& ctx);
 
 // --- for CommandSpec::cost ---
 
-// The call's work follows from its arguments, from its reply (of a read), or from what it removes.
+// For a call whose work is bounded by its arguments, by its reply (reads only), or by what it
+// removes.
 Cost NoCost(const Command& command, Args args, const keyspace::Db& db);
-// The handler calls Spend. A write needs this mark, so that it is refused once the budget is overdrawn.
+// For a handler that calls Spend itself. A write needs this mark so that it is refused once the
+// budget is overdrawn.
 Cost MeteredCost(const Command& command, Args args, const keyspace::Db& db);
-// The call reads all its keys completely, and may store all that it has read.
+// For a call that reads all its keys completely, and may store all that it has read.
 Cost CostOfKeys(const Command& command, Args args, const keyspace::Db& db);
 Cost CostOfIntersection(const Command& command, Args args, const keyspace::Db& db);
 Cost CostOfDifference(const Command& command, Args args, const keyspace::Db& db);
-// The call empties or swaps databases.
+// For a call that empties or swaps databases.
 Cost CostOfDatabases(const Command& command, Args args, const keyspace::Db& db);
 
 // --- for CommandSpec::excess ---
@@ -130,5 +134,31 @@ class TransactionEstimate {
   Budget budget_;
   std::map<std::pair<int64_t, std::string_view>, int64_t> growth_by_target_;
 };
+
+// --- for CommandSpec::growth ---
+
+// Returns the most memory that `bytes` take. The allocator rounds up by as much as a quarter.
+constexpr uint64_t Allocated(uint64_t bytes) { return bytes + bytes / 4; }
+
+// Returns the growth of a write after which the string at args[1] has at least `end` bytes.
+uint64_t GrowthOfStringTo(uint64_t end, Args args, const keyspace::Db* db);
+
+// --- for writes that pad the string at args[1] with zeros, such as SETRANGE ---
+//
+// kEnd returns the least length of the string after the call, or 0 if the call changes nothing.
+
+template <uint64_t (*kEnd)(Args)>
+uint64_t GrowthOfExtension(Args args, const keyspace::Db* db) {
+  const uint64_t end = kEnd(args);
+  return end == 0 ? 0 : GrowthOfStringTo(end, args, db);
+}
+template <uint64_t (*kEnd)(Args)>
+Cost CostOfExtension(const Command& /*command*/, Args args, const keyspace::Db& db) {
+  return CostOfStringTo(kEnd(args), args, db);
+}
+template <uint64_t (*kEnd)(Args)>
+bool IsShortExtension(Args args) {
+  return GrowthOfExtension<kEnd>(args, nullptr) <= kShortGrowth;
+}
 
 }  // namespace kiwi::commands

@@ -9,11 +9,11 @@ namespace kiwi::commands {
 
 inline constexpr int kNoSlot = -1;
 
-// Sets `*slot` to the hash slot of the call's keys, if it has any. Returns false if they lie in several slots, or in
-// another one than `*slot`, which may be kNoSlot.
+// Merges the hash slots of the call's keys into *slot, which starts as kNoSlot. Returns false if
+// that makes more than one slot.
 bool MergeSlots(const Command& command, Args args, int* slot);
 
-// This error answers a command whose slot is being handed over, if the command cannot wait any longer.
+// The reply to a command whose slot is being handed over and that cannot wait any longer.
 inline constexpr std::string_view kSlotMovingError =
     "TRYAGAIN A hash slot is being moved between shards";
 
@@ -26,8 +26,8 @@ inline bool ChangesAllSlots(const Command& command) {
 // Returns true if this shard serves the slots of all keys of the call. The caller holds a stripe.
 bool ServesKeys(const keyspace::Keyspace& keyspace, const Command& command, Args args);
 
-// Returns the error of a call that uses a second database or keys that it does not name, or an empty string.
-// The number of arguments must be right.
+// Returns the error for a call that uses a second database or keys that it does not name, or an
+// empty string. The arity must have been checked.
 inline std::string_view ClusterModeError(const Command& command, Args args) {
   return command.spec->cluster_mode_error == nullptr ? std::string_view()
                                                      : command.spec->cluster_mode_error(args);

@@ -1,14 +1,14 @@
-// A command is one spec (name, arity, flags, keys, documentation) and one function. COMMAND, key
-// extraction, locking, ACL, metrics and the fuzz dictionary all follow from the spec.
+// A command is one CommandSpec (name, arity, flags, keys, documentation) and one handler. COMMAND,
+// key extraction, locking, ACL, metrics and the fuzz dictionary all follow from the spec.
 //
-// How a spec's flags decide its path:
-//   kWrite      encoded into a Raft entry; the handler runs in the applier, on every node, under
-//               exclusive locks of its keys' stripes. Deterministic: no clock, randomness, address.
-//   kReadOnly   the handler runs at a linearizable point under shared locks of its keys' stripes.
-//   neither     touches no key: the handler runs at once (connection and server commands).
-//   kAllStripes  locks the whole keyspace (KEYS, FLUSHALL, DBSIZE …) instead of its keys.
-//   kFast       O(1) or O(log n) for each argument: a net loop may run it while they are few;
-//               anything else goes to a worker.
+// The flags decide how a command runs:
+//   kWrite       It goes into a Raft entry, and every node's applier runs the handler under
+//                exclusive locks of the keys' stripes. The handler must be deterministic.
+//   kReadOnly    The handler runs at a linearizable point, under shared locks of the keys' stripes.
+//   neither      The command touches no key, and its handler runs at once.
+//   kAllStripes  The whole keyspace is locked (KEYS, FLUSHALL, DBSIZE).
+//   kFast        Each argument costs O(1) or O(log n), so a net loop may run a call with few
+//                arguments. Other calls go to a worker.
 #pragma once
 
 #include <cstdint>
@@ -46,22 +46,21 @@ enum Flag : uint32_t {
   kNoMulti = 1u << 19,
   kAllowBusy = 1u << 20,
   kMovableKeys = 1u << 21,
-  // Kiwi's own; not shown by COMMAND.
-  kLogged = 1u << 22,  // a write that Redis does not flag so: CommandTable::Find adds kWrite
+  // The remaining flags are Kiwi's own, and COMMAND does not show them.
+  kLogged = 1u << 22,  // A write that Redis does not flag as one. The table adds kWrite.
   // Runs a script: as a read first, and again as a write if it turns out to be one (script_call.h).
   kScript = 1u << 23,
   kAllStripes = 1u << 24,
-  kTransaction = 1u << 25,  // MULTI, EXEC, DISCARD, WATCH, UNWATCH: the session runs it
-  kInternal = 1u << 26,     // proposed by the server itself: unknown to clients and to COMMAND
-  // Writes only where an option names a second key (SORT … STORE), and runs as a read without it.
+  kTransaction = 1u << 25,  // The session runs it: MULTI, EXEC, DISCARD, WATCH, UNWATCH.
+  kInternal = 1u << 26,     // Proposed by the server itself, and unknown to clients.
+  // Writes only if an option names a second key (SORT STORE), and otherwise runs as a read.
   kWritesIfStored = 1u << 27,
-  // Cheap enough for a net loop although Redis does not flag it fast (SET and its kin).
+  // Cheap enough for a net loop although Redis does not flag it as fast, such as SET.
   kCheap = 1u << 28,
-  // Reads the keyspace by KeyspaceView::Read, at a linearizable point like kReadOnly, although
-  // Redis does not flag it so.
+  // Reads the keyspace at a linearizable point, although Redis does not flag it as a read.
   kReadsKeyspace = 1u << 30,
-  kAwaitsReplicas = 1u << 29,   // WAIT, WAITAOF: put off, without a thread, until others can answer
-  kWhileSubscribed = 1u << 31,  // allowed to a RESP2 client with subscriptions, unlike all others
+  kAwaitsReplicas = 1u << 29,   // Waits for other nodes without a thread: WAIT, WAITAOF.
+  kWhileSubscribed = 1u << 31,  // Allowed to a RESP2 client that has subscriptions.
 };
 
 enum class Group : uint8_t {
@@ -85,8 +84,7 @@ enum class Group : uint8_t {
   kInherited,  // Only in a row that the command table has not resolved yet.
 };
 
-// ACL categories, as ACL CAT names them; those that follow from flags (read, write, fast, slow,
-// admin, dangerous, blocking, pubsub …) are derived.
+// The categories of ACL CAT. AclCategories derives those that follow from flags.
 enum Category : uint32_t {
   kCatKeyspace = 1u << 0,
   kCatRead = 1u << 1,
@@ -111,23 +109,23 @@ enum Category : uint32_t {
   kCatScripting = 1u << 20,
 };
 
-// Positions of keys among the arguments (the command's name is 0), as COMMAND INFO gives them. last
-// below 0 counts from the end. first = 0: no keys. Rows with kMovableKeys name a function instead.
+// Positions of keys among the arguments, as in COMMAND INFO. The command's name is at 0. `first` is
+// 0 if there are no keys, and a negative `last` counts from the end. Rows with kMovableKeys use
+// find_keys instead.
 struct KeyRange {
   int8_t first = 0;
   int8_t last = 0;
   int8_t step = 0;
 };
 
-// Positions of channels among the arguments, for ACL; last as in KeyRange. first = 0: none that a user
-// needs a permission for.
+// Positions of the channels that ACL checks, in the form of a KeyRange.
 struct ChannelRange {
   int8_t first = 0;
   int8_t last = 0;
   bool are_patterns = false;  // PSUBSCRIBE
 };
 
-// What is done with a key, as COMMAND INFO's key specifications name it, in their order.
+// The flags of key specifications, in the order of COMMAND INFO.
 enum KeyFlag : uint16_t {
   kKeyRO = 1u << 0,
   kKeyRW = 1u << 1,
@@ -142,63 +140,67 @@ enum KeyFlag : uint16_t {
   kKeyVariableFlags = 1u << 10,
 };
 
-// One key specification of COMMAND INFO: begin_search by index, find_keys by range.
+// One key specification of COMMAND INFO.
 struct KeySpec {
   uint16_t flags = 0;
-  int8_t begin = 0;  // index of the first key
-  int8_t last = 0;   // of the last one, relative to begin; below 0: counted from the end
+  int8_t begin = 0;  // Position of the first key.
+  int8_t last = 0;   // Position of the last key, relative to `begin`, or to the end if negative.
   int8_t step = 1;
   std::string_view notes = {};
-  bool numbered = false;  // find_keys by keynum: the argument at `begin` tells how many keys follow
-  std::string_view keyword = {};  // begin_search by keyword: the first key stands behind it
-  int8_t limit = 0;      // the keys are the first of so many parts of what follows; 0: all of it
-  bool unknown = false;  // no specification can tell; CommandSpec::find_keys may
+  bool numbered = false;          // The argument at `begin` is the number of keys that follow.
+  std::string_view keyword = {};  // The first key follows this keyword.
+  int8_t limit = 0;               // Only the first 1/limit of the remaining arguments are keys.
+  bool unknown = false;           // Only CommandSpec::find_keys can locate the keys.
 };
 
-using Args = std::span<const std::string_view>;  // args[0] is the command's name as it was sent
+using Args = std::span<const std::string_view>;  // args[0] is the command's name as sent.
 
 class SessionView;    // commands/core/session_view.h: the connection, as far as commands may see it
 struct ServerView;    // commands/core/server_view.h: the server
 class DeferredReply;  // commands/core/deferred_reply.h
 class Budget;         // commands/core/budget.h
 struct Cost;          // commands/core/budget.h
-struct ScriptRun;     // commands/scripting/script_call.h: how a script runs as a read
+struct ScriptRun;     // commands/scripting/script_call.h
 
-// All that a handler sees. Lives for one call.
+// Everything that a handler may use. Lives for one call.
 struct Context {
   Args args;
-  keyspace::Db& db;  // at the command's moment
+  keyspace::Db& db;  // At the time of the command.
   keyspace::Keyspace& keyspace;
-  protocol::ReplyWriter& reply;       // exactly one reply per call
-  uint64_t seed = 0;                  // for random picks: of the entry for writes, any for reads
-  SessionView* session = nullptr;     // null for writes: they run where there is no connection
+  protocol::ReplyWriter& reply;       // Takes exactly one reply.
+  uint64_t seed = 0;                  // For random choices. Writes get the seed of their log entry.
+  SessionView* session = nullptr;     // Null for writes, which run without a connection.
   ServerView* server = nullptr;       // null for writes
-  DeferredReply* deferred = nullptr;  // null: all is done at once
-  ScriptRun* script = nullptr;        // for kScript, and not null for what a script calls
-  // The writes of a transaction and all commands of a script have one. A read with one defers nothing.
+  DeferredReply* deferred = nullptr;  // Null if nothing may be deferred.
+  ScriptRun* script = nullptr;        // Set for kScript, and for the commands that a script calls.
+  // Set for the writes of a transaction and for all commands of a script. A read with a budget
+  // defers nothing.
   Budget* budget = nullptr;
 
-  int64_t now_ms() const { return db.access().now_ms; }   // what decides
-  int64_t display_ms() const { return db.display_ms(); }  // what is shown
+  int64_t now_ms() const {
+    return db.access().now_ms;
+  }  // The replicated clock. Use it for decisions.
+  int64_t display_ms() const { return db.display_ms(); }  // Use it for times in replies.
 };
 
 using Handler = void (*)(Context&);
-// How a write that changes nothing is answered like a read, without the log.
+// Lets a write that changes nothing be answered like a read, without the log.
 struct NoOp {
-  // Gives the handler's reply. Returns false if the write may change something; there is no reply then.
+  // Replies as the handler would. Returns false, without a reply, if the write may change
+  // something.
   bool (*answer)(Context&) = nullptr;
-  // Returns false if the arguments alone tell that the write changes something. Null: they never do.
+  // Returns false if the arguments alone rule out a no-op. May be null.
   bool (*possible)(Args) = nullptr;
 };
-// An NoOp::answer for a handler that changes nothing if there is no key args[1]: LPOP of an empty queue.
+// A NoOp::answer for a handler that changes nothing if the key args[1] is missing, such as LPOP.
 template <Handler kHandler>
 bool WithoutKey(Context& ctx) {
   if (ctx.db.Find(ctx.args[1]) != nullptr) return false;
   kHandler(ctx);
   return true;
 }
-// Appends the positions of the keys, and kUnnamedKeys where the command reads keys that no argument names:
-// it locks all stripes then. False: the arguments make no sense (COMMAND GETKEYS says so).
+// Appends the positions of the keys. Appends kUnnamedKeys as well if the call reads keys that no
+// argument names, which locks all stripes. Returns false if the arguments are malformed.
 using KeyFinder = bool (*)(Args args, std::vector<int>* positions);
 inline constexpr int kUnnamedKeys = -1;
 
@@ -207,27 +209,27 @@ bool FindNumberedKeys(Args args, std::vector<int>* positions);
 // Finds the keys after a key count that is the second argument.
 bool FindNumberedKeysAfterFirst(Args args, std::vector<int>* positions);
 
-// For CommandSpec::find_databases: the positions are always these.
+// A CommandSpec::find_databases for fixed positions.
 template <int... kPositions>
 void DatabasesAt(Args /*args*/, std::vector<int>* positions) {
   (positions->push_back(kPositions), ...);
 }
 
-// The most bytes that a write adds to the keyspace, for maxmemory: by its arguments alone if db is
-// null, else by its keys as well, whose stripes are held.
+// Returns the most bytes that a write adds to the keyspace, for maxmemory. If `db` is null, only
+// the arguments count. Otherwise the caller holds the stripes of the keys.
 using Growth = uint64_t (*)(Args args, const keyspace::Db* db);
-inline constexpr uint64_t kUnknownGrowth = UINT64_MAX;  // the arguments do not tell
+inline constexpr uint64_t kUnknownGrowth = UINT64_MAX;  // The arguments alone give no bound.
 
-// Estimates a call from its arguments and keys, whose stripes are held (budget.h). The arity is right.
 struct Command;
+// Estimates the cost of a call (budget.h). The caller has checked the arity and holds the stripes.
 using CostFunction = Cost (*)(const Command& command, Args args, const keyspace::Db& db);
 
-struct Blocking;  // commands/core/blocking.h: how a command waits
+struct Blocking;  // commands/core/blocking.h
 
-// Replaces the passwords among the arguments of a command that is shown (redact.h).
+// Replaces the passwords among the arguments before they are shown (redact.h).
 using Redact = void (*)(std::span<std::string_view> args);
 
-// Commands that the request path itself knows, beyond their flags.
+// Marks commands that the request path treats specially.
 enum class Special : uint8_t {
   kNone,
   kMulti,
@@ -235,48 +237,43 @@ enum class Special : uint8_t {
   kDiscard,
   kWatch,
   kUnwatch,
-  kSelect,       // later commands of a transaction go to another database
-  kEndsBatch,    // later requests go into another batch
-  kLeavesMulti,  // QUIT, RESET: run at once, even inside MULTI
-  kPublish,      // runs once the connection's earlier writes are applied, as a read does
-  kSubscribe,    // replies with messages, which CLIENT REPLY does not suppress
-  kSync,         // replies with a file, in portions
-  kMigrate,      // writes by itself, through the log: runs on the node that received it
-  kOnce,         // wraps another command, whose rules apply too (once_call.h)
-  kTouch,        // notes an access to its keys, even for a client with CLIENT NO-TOUCH
-  kTime,         // in a script, tells the time of the script's entry
-  kAuth,         // always carries a password
-  kHello,        // may carry a password
-  kTracking,     // makes the connection receive the names of changed keys
-  kRecovery,     // an operator needs it on a member that has no majority
-  kSlotMap,      // tells cluster clients which nodes serve the slots
-  kFault,        // controls injected faults, and so never waits for another node
+  kSelect,       // Changes the database of the later commands of a transaction.
+  kEndsBatch,    // Later requests go into another batch.
+  kLeavesMulti,  // Runs at once, even inside MULTI: QUIT, RESET.
+  kPublish,      // Waits for the connection's earlier writes, as a read does.
+  kSubscribe,    // Replies with messages, which CLIENT REPLY does not suppress.
+  kSync,         // Replies with a file, in portions.
+  kMigrate,      // Runs on the receiving node, and proposes its own writes.
+  kOnce,         // Wraps another command, whose rules apply too (once_call.h).
+  kTouch,        // Notes an access to its keys, even with CLIENT NO-TOUCH.
+  kTime,         // In a script, returns the time of the log entry.
+  kAuth,         // Always carries a password.
+  kHello,        // May carry a password.
+  kTracking,     // Subscribes the connection to the names of changed keys.
+  kRecovery,     // Needed by an operator on a member that has no majority.
+  kSlotMap,      // Tells cluster clients which nodes serve the slots.
+  kFault,        // Controls injected faults, so it never waits for another node.
 };
 
-// How the events of a key follow from its change.
+// Says how a write treats its keys, which decides their events (key_events.h).
 enum class EventRule : uint8_t {
-  kChanges,   // the command's event, and "del" if nothing is left of the value
-  kStores,    // its event, or "del" if there was nothing to store
-  kExpires,   // its event, or "expired" if the time had passed
-  kSets,      // "expire" as well if it came with a time to live, or only "expired"
-  kGetEx,     // "expire" or "persist", or "expired"
-  kMoves,     // one event for the source, another one for the target
-  kPushes,    // an element goes from one list to another
-  kPopsSide,  // the arguments say from which end
-  kZadd,      // "zincr" with INCR
-  kEvicts,    // its event alone
-  kVaries,    // as kChanges, but what the handler adds (AddKeyEvent) replaces its event
+  kChanges,  // Edits a value. "del" follows the event if the key is gone.
+  kStores,   // Replaces a value. Raises only "del" if there was nothing to store.
+  kSets,     // Replaces a string. Raises only "expired" if its time had passed.
+  kExpires,  // Changes a time to live. Raises only "expired" if the time had passed.
+  kMoves,    // Changes a source and then a target, each with its own event.
+  kEvicts,   // Removes a key without "del".
 };
 
-// The keyspace events that a write raises (key_events.h).
+// The keyspace events of a write. The handler reports those that depend on its arguments.
 struct KeyEvents {
-  char event_class = 0;  // of keyspace::kEventClasses; 0: none
-  std::string_view event = {};
+  char event_class = 0;         // One of keyspace::kEventClasses, or 0 if there are no events.
+  std::string_view event = {};  // Empty if the handler reports all events.
   EventRule rule = EventRule::kChanges;
-  std::string_view other = {};  // kMoves: of the target
+  std::string_view target_event = {};  // For kMoves.
 };
 
-// Translates a write for redis-servers that replicate (effects.h).
+// Translates a write for Redis replicas (effects.h).
 struct AppliedCommand;
 class EffectWriter;
 using Effect = void (*)(const AppliedCommand& done, EffectWriter& out);
@@ -291,9 +288,13 @@ struct KeyArgs {
   uint16_t key_flags = 0;                   // For the one key specification that `keys` implies.
   std::span<const KeySpec> key_specs = {};  // Replaces that specification.
   KeyFinder find_keys = nullptr;            // For keys that a range cannot express.
+  // Returns the flags of all keys of a call, if they depend on its options (kKeyVariableFlags).
+  uint16_t (*key_flags_of)(Args) = nullptr;
+  // Returns the name of an option that may read keys which no argument names, or an empty string.
+  std::string_view (*unnamed_keys_option)(Args) = nullptr;
 };
 
-// What COMMAND DOCS and HELP show.
+// The texts of COMMAND DOCS and HELP.
 struct CommandDocs {
   // The arguments after the name. Words in lower case are values, and all others are literal. Brackets enclose what is
   // optional, parentheses group, "|" separates alternatives, and "..." repeats what it follows.
@@ -314,28 +315,30 @@ struct CommandTraits {
   ChannelRange channels = {};
   std::string_view tips = {};  // Separated by spaces.
   uint64_t feature_level = 1;  // The cluster's lowest level that allows it (feature_level.h).
-  Growth growth = nullptr;     // null: GrowthOfArgs
-  const Blocking* blocking = nullptr;  // for kBlocking
-  NoOp no_op = {};                     // for kWrite; without an answer all calls are logged
+  Growth growth = nullptr;     // Defaults to GrowthOfArgs.
+  const Blocking* blocking = nullptr;  // For kBlocking.
+  NoOp no_op = {};                     // For kWrite. Without one, every call is logged.
   Special special = Special::kNone;
   // A call with more arguments, such as a count, is not fast, whatever the flags say.
   uint8_t fast_args_max = kFewArguments;
-  // Tells from the arguments whether a call of a command with kFast or kCheap is short (short_calls.h). Null:
-  // all are. The arity is right.
+  // Returns false if a call of a kFast or kCheap command is too long for a net loop, because of a
+  // count or a range that the client chose. If null, all calls are short. The arity has been
+  // checked.
   bool (*is_short)(Args) = nullptr;
   KeyEvents events = {};
-  Effect effect = nullptr;  // null: redis-server is sent the command itself
-  Redact redact = nullptr;  // null: no argument is a secret
+  Effect effect = nullptr;  // If null, replicas get the command as it was sent.
+  Redact redact = nullptr;  // Null if no argument is a secret.
   // Returns the error of a call that cluster mode forbids, or an empty string (cluster_mode.h).
   std::string_view (*cluster_mode_error)(Args) = nullptr;
-  // The cost that is proportional to the keys. Only transactions and scripts pay it. Null: NoCost
-  // with kFast or kCheap, else CostOfKeys.
+  // The cost that is proportional to the keys. Only transactions and scripts pay it. Defaults to
+  // NoCost with kFast or kCheap, and otherwise to CostOfKeys.
   CostFunction cost = nullptr;
-  // The cost beyond that, which must always fit the budget. Null: none with NoCost or MeteredCost,
-  // else CostOfRepeatedKeys.
+  // The cost beyond `cost`, which must always fit the budget. Defaults to none with NoCost or
+  // MeteredCost, and otherwise to CostOfRepeatedKeys.
   CostFunction excess = nullptr;
-  // Appends the positions of the arguments that are numbers of databases, for ACL, or kUnnamedKeys
-  // if the command uses all databases. The arity is right. Null: it uses only the selected one.
+  // Appends the positions of the arguments that name databases, for ACL, or kUnnamedKeys if the
+  // command uses all databases. If null, the command uses only the selected one. The arity has been
+  // checked.
   void (*find_databases)(Args args, std::vector<int>* positions) = nullptr;
 };
 
@@ -347,51 +350,48 @@ struct CommandSpec : KeyArgs, CommandDocs, CommandTraits {
   uint32_t flags = 0;
 };
 
-// All categories of a spec: the listed ones and those that its flags imply, as Redis derives them
-// (write, read, admin with dangerous, pubsub, blocking, fast or slow).
+// Returns the categories that the spec lists, and those that its flags imply in Redis.
 uint32_t AclCategories(const CommandSpec& spec);
-// The key specifications of a spec, whether listed or made of `keys`. None: empty.
+// Returns the listed key specifications, or else the one that `keys` implies, if any.
 std::vector<KeySpec> KeySpecs(const CommandSpec& spec);
 
-// Returns the memory that a write adds which stores its arguments, overhead included.
+// Returns the memory that storing the arguments takes, including overhead.
 uint64_t GrowthOfArgs(Args args);
 
-// What the table knows beyond a spec: its full name and, for a subcommand, its container.
+// A spec together with its place in the command table.
 struct Command {
   const CommandSpec* spec = nullptr;
   const Command* parent = nullptr;
   std::string full_name;  // "client|getname"
-  int id = 0;             // dense, for counters; stable within a process
+  int id = 0;             // Dense and stable within a process, for counters.
   std::vector<Command> subcommands;
 
   bool Is(uint32_t flag) const { return (spec->flags & flag) != 0; }
   bool Is(Special special) const { return spec->special == special; }
 };
 
-// As Growth.
+// Calls the command's Growth function.
 uint64_t GrowthOf(const Command& command, Args args, const keyspace::Db* db);
 
-// Built once, immutable; any thread.
+// Immutable after construction, and so safe for any thread.
 class CommandTable {
  public:
   static const CommandTable& Get();
 
-  // By name, any case; for a container whose second argument names a subcommand, that one. Null
-  // when unknown.
+  // Finds the command or subcommand that `args` name, in any case. Returns null if it is unknown.
   const Command* Find(Args args) const;
   const Command* FindByName(std::string_view full_name) const;  // "client|getname", any case
-  std::span<const Command> commands() const;  // containers' subcommands lie in them; kInternal too
-  int id_count() const;                       // ids are below it
+  std::span<const Command> commands() const;  // Top-level commands, including kInternal ones.
+  int id_count() const;                       // Upper bound of all ids.
   const Command& ById(int id) const;
 
-  // The text of the error for args that name no command, exactly as Valkey words it (unknown
-  // command or unknown subcommand).
+  // Returns Valkey's error text for an unknown command or subcommand.
   static std::string UnknownCommandError(Args args);
   static bool ArityOk(const Command& command, size_t argc);
   static std::string ArityError(const Command& command);
-  // Appends the positions of all keys. False if the arguments make no sense.
+  // Appends the positions of all keys. Returns false if the arguments are malformed.
   static bool KeyPositions(const Command& command, Args args, std::vector<int>* positions);
-  // The stripes that must be locked.
+  // Returns the stripes that the call must lock.
   static keyspace::StripeSet Stripes(const Command& command, Args args);
 
  private:

@@ -1,7 +1,14 @@
 #include "commands/core/deferred_reply.h"
 
+#include <memory>
+#include <string>
 #include <string_view>
 #include <utility>
+
+#include "base/thresholds.h"
+#include "keyspace/types/hash_value.h"
+#include "keyspace/types/string_value.h"
+#include "keyspace/types/value_cursor.h"
 
 namespace kiwi::commands {
 
@@ -27,22 +34,102 @@ bool DeferredReply::Run(std::string* buffer, size_t enough) {
   if (parts_.empty()) return true;
   const size_t begin = parts_.front().at;
   if (!std::exchange(begun_, true)) {
-    behind_ = buffer->substr(begin);
+    tail_ = buffer->substr(begin);
     buffer->resize(begin);
   }
   bool complete = true;
   while (next_ < parts_.size() && buffer->size() < enough) {
-    const Part part =
-        std::move(parts_[next_++]);  // what it holds is given back before the next one
+    const Part part = std::move(parts_[next_++]);  // Frees its cursor before the next part runs.
     bytes_ -= part.bytes;
     ReplyWriter reply(buffer, part.resp_version);
     complete = complete && part.write(reply);
-    const size_t end = next_ < parts_.size() ? parts_[next_].at - begin : behind_.size();
-    buffer->append(behind_, behind_used_, end - behind_used_);
-    behind_used_ = end;
+    const size_t end = next_ < parts_.size() ? parts_[next_].at - begin : tail_.size();
+    buffer->append(tail_, tail_used_, end - tail_used_);
+    tail_used_ = end;
   }
   if (next_ == parts_.size()) *this = DeferredReply(may_block_);
   return complete;
+}
+
+// --- large values ---
+
+using keyspace::HashReader;
+using keyspace::Object;
+using keyspace::StringCursor;
+
+namespace {
+
+// `bytes` start at `offset` in the string.
+bool Reply(Context& ctx, const Object& object, std::string_view bytes, size_t offset,
+           CopyBudget& budget) {
+  if (budget.Take(bytes.size()) || ctx.deferred == nullptr || !StringCursor::Can(object))
+      [[likely]] {
+    ctx.reply.Bulk(bytes);
+    return true;
+  }
+  if (ctx.deferred->dropped()) return true;
+  if (!ctx.deferred->Accepts()) return false;
+  const auto cursor = std::make_shared<StringCursor>(ctx.keyspace, object, offset, bytes.size());
+  ctx.deferred->Add(ctx.reply, bytes.size(), [cursor](ReplyWriter& reply) {
+    reply.BulkHeader(cursor->size());
+    cursor->AppendTo(&reply.buffer());
+    reply.BulkEnd();
+    return true;
+  });
+  return true;
+}
+
+}  // namespace
+
+HeldString::HeldString(keyspace::Keyspace& keyspace, const Object* object, std::string_view bytes) {
+  if (bytes.size() > kNotWorthCursor && StringCursor::Can(*object)) {
+    cursor_ = std::make_unique<StringCursor>(keyspace, *object, 0, bytes.size());
+  } else {
+    copy_ = bytes;
+  }
+}
+
+std::string_view HeldString::Bytes() {
+  if (cursor_ != nullptr) cursor_->AppendTo(&copy_);
+  cursor_.reset();
+  return copy_;
+}
+
+bool ReplyString(Context& ctx, const Object& object, CopyBudget& budget) {
+  keyspace::StringScratch scratch;
+  return Reply(ctx, object, StringBytes(object, scratch), 0, budget);
+}
+
+bool ReplySubstring(Context& ctx, const Object& object, size_t offset, size_t size,
+                    CopyBudget& budget) {
+  keyspace::StringScratch scratch;
+  return Reply(ctx, object, StringBytes(object, scratch).substr(offset, size), offset, budget);
+}
+
+bool ReplyField(Context& ctx, const Object& hash, std::string_view field, CopyBudget& budget) {
+  const auto value = keyspace::LiveHash(ctx.db, hash).Get(field);
+  if (!value) {
+    ctx.reply.Null();
+    return true;
+  }
+  if (!budget.Take(value->size()) && ctx.deferred != nullptr) [[unlikely]] {
+    if (ctx.deferred->dropped()) return true;
+    if (std::shared_ptr<keyspace::FieldNode> node = keyspace::HoldField(hash, field)) {
+      if (!ctx.deferred->Accepts()) return false;
+      ctx.deferred->Add(ctx.reply, value->size(), [node = std::move(node)](ReplyWriter& reply) {
+        reply.Bulk(node->value());
+        return true;
+      });
+      return true;
+    }
+  }
+  ctx.reply.Bulk(*value);
+  return true;
+}
+
+bool IsLargeHash(const Context& ctx, const Object& hash) {
+  return ctx.deferred != nullptr &&
+         (hash.memory_bytes() > kMaxBytesAtOnce || HashReader(hash).size() > kMaxStepsAtOnce);
 }
 
 }  // namespace kiwi::commands

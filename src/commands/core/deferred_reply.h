@@ -1,33 +1,41 @@
-// What a read leaves to be done behind its stripes: a handler that has found much to answer makes a
-// cursor (keyspace/key_cursor.h, body_cursor.h) of the moment at which it runs, and returns; the rest of
-// the reply is written when the locks are released, the cursor taking them for a short time each. It
-// can be written in portions, so that no more of it is in memory than the client is about to read.
+// Lets a read finish a large reply after its stripe locks are released.
+//
+// A handler that finds much to return creates a cursor (keyspace/key_cursor.h, body_cursor.h),
+// which preserves the data as they are at that moment. It adds a function that writes from the
+// cursor, and returns. The request path later runs these functions and splices their output between
+// the replies that were written at once. A cursor retakes its locks briefly for each step. The
+// output can be produced in portions, so only as much is in memory as the client is about to read.
 #pragma once
 
 #include <cstddef>
 #include <functional>
+#include <memory>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "base/thread.h"
 #include "base/thresholds.h"
+#include "commands/core/command.h"
+#include "keyspace/object.h"
+#include "keyspace/types/value_cursor.h"
 #include "protocol/reply_writer.h"
 
 namespace kiwi::commands {
 
-// Used by one thread at a time; destroyed where no stripe is held.
+// Not thread-safe. Must be destroyed while no stripe is held.
 class DeferredReply {
  public:
-  // Appends its part of a reply. False: that has become impossible, and the read must run anew.
-  // The function owns all that it reads, because the command's arguments may be gone when it runs.
-  // It changes no data, because it may never run.
+  // Appends one part of a reply. Returns false if that has become impossible and the read must run
+  // again. The function must own all that it reads, because the command's arguments may be gone
+  // when it runs. It must not change data, because it may never run.
   using Write = std::function<bool(protocol::ReplyWriter& reply)>;
 
-  // may_block: of the thread that runs the handler. kNo: nothing can be left, because writing it takes locks
-  // again, and long.
+  // `may_block` describes the handler's thread. With kNo nothing can be deferred, because deferred
+  // work takes locks and may run long.
   explicit DeferredReply(MayBlock may_block)
       : may_block_(may_block), copies_left_(kMaxBytesAtOnce) {}
-  // Nobody reads the reply: what is large is left out of it.
+  // For a reply that nobody reads. Large values are left out.
   static DeferredReply Unread() {
     DeferredReply deferred(MayBlock::kYes);
     deferred.unread_ = true;
@@ -37,33 +45,35 @@ class DeferredReply {
   DeferredReply(DeferredReply&&) = default;
   DeferredReply& operator=(DeferredReply&&) = default;
 
-  // Before anything is left. False: the handler returns; the read will run again, elsewhere.
+  // Must be called before Add. If it returns false, the handler returns, and the read runs again on
+  // a worker.
   bool Accepts() {
     refused_ = refused_ || may_block_ == MayBlock::kNo;
     return !refused_;
   }
   bool dropped() const { return unread_; }
-  // What has been written comes before, what will be comes behind. bytes: about how many it will be.
+  // Defers a part at the present end of `reply`. `bytes` estimates its size.
   void Add(protocol::ReplyWriter& reply, size_t bytes, Write write);
-  // How many parts were left so far; and all but so many of them will not be answered.
   size_t parts() const { return parts_.size(); }
+  // Discards all but the first `parts` parts.
   void TakeBack(size_t parts);
 
   bool refused() const { return refused_; }
   bool pending() const { return next_ < parts_.size() || !dropped_.empty(); }
-  // Run was called, and more is pending: the buffer holds what comes first, and nothing else.
+  // Returns true between two calls of Run. The buffer then holds only the next portion.
   bool begun() const { return begun_; }
-  // Returns about how many bytes are still to be written.
-  size_t bytes() const { return bytes_ + behind_.size() - behind_used_; }
-  // Counts the bytes that all commands of this rest together may still copy under their locks.
+  // Estimates the bytes that are still to be written.
+  size_t bytes() const { return bytes_ + tail_.size() - tail_used_; }
+  // The bytes that all commands which share this object may still copy under their locks.
   size_t& copies_left() { return copies_left_; }
-  // Writes into the buffer that the replies went to, until it holds `enough`; while more is pending,
-  // the caller may empty the buffer and call again. False: as Write says.
+  // Writes pending parts into the buffer of the replies until it holds `enough` bytes. While
+  // pending() is true, the caller may empty the buffer and call again. Returns false if a Write
+  // did.
   bool Run(std::string* buffer, size_t enough = std::string::npos);
 
  private:
   struct Part {
-    size_t at;  // in the buffer, as it was before the first Run
+    size_t at;  // Offset in the buffer before the first Run.
     size_t bytes;
     int resp_version;
     Write write;
@@ -74,13 +84,60 @@ class DeferredReply {
   bool refused_ = false;
   size_t bytes_ = 0;
   size_t copies_left_;
-  std::vector<Part> parts_;    // by their place
-  size_t next_ = 0;            // of them, to be written
-  std::vector<Part> dropped_;  // until no stripe is held
-  // Since the first Run: what the buffer held behind the first part, and how much of it is written.
+  std::vector<Part> parts_;    // In order of their offsets.
+  size_t next_ = 0;            // Index of the next part to write.
+  std::vector<Part> dropped_;  // Kept until no stripe is held.
   bool begun_ = false;
-  std::string behind_;
-  size_t behind_used_ = 0;
+  std::string tail_;  // The replies after the first part, set aside by the first Run.
+  size_t tail_used_ = 0;
 };
+
+// --- replies with values that may be large ---
+
+// Limits the bytes that are copied under locks, by one command or by all that share a
+// DeferredReply.
+class CopyBudget {
+ public:
+  explicit CopyBudget(Context& ctx)
+      : left_(ctx.deferred != nullptr ? ctx.deferred->copies_left() : own_) {}
+  CopyBudget(const CopyBudget&) = delete;
+  CopyBudget& operator=(const CopyBudget&) = delete;
+
+  // Returns false if the bytes should be copied after the locks are released.
+  bool Take(size_t bytes) {
+    if (bytes > left_) return bytes <= kNotWorthCursor;
+    left_ -= bytes;
+    return true;
+  }
+
+ private:
+  size_t own_ = kMaxBytesAtOnce;
+  size_t& left_;
+};
+
+// Keeps the bytes of a string available after its lock is released.
+class HeldString {
+ public:
+  // `object` may be null if `bytes` is empty.
+  HeldString(keyspace::Keyspace& keyspace, const keyspace::Object* object, std::string_view bytes);
+  // No stripe may be held. The view is valid as long as this object.
+  std::string_view Bytes();
+
+ private:
+  std::string copy_;
+  std::unique_ptr<keyspace::StringCursor> cursor_;
+};
+
+// Each of these replies with one bulk string, deferring it if it is large. On false the handler
+// must return, and the read runs again on a worker.
+[[nodiscard]] bool ReplyString(Context& ctx, const keyspace::Object& object, CopyBudget& budget);
+[[nodiscard]] bool ReplySubstring(Context& ctx, const keyspace::Object& object, size_t offset,
+                                  size_t size, CopyBudget& budget);
+// Replies with null if the field is missing.
+[[nodiscard]] bool ReplyField(Context& ctx, const keyspace::Object& hash, std::string_view field,
+                              CopyBudget& budget);
+
+// Returns true if a read of the whole hash should be deferred (keyspace::HashCursor).
+bool IsLargeHash(const Context& ctx, const keyspace::Object& hash);
 
 }  // namespace kiwi::commands

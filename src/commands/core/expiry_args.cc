@@ -4,24 +4,30 @@
 
 namespace kiwi::commands {
 
+bool ExpiryOption::Eat(ArgParser& parser, std::string_view keyword) {
+  static constexpr Keyword<ExpireUnit> kUnits[] = {{"ex", {.seconds = true, .relative = true}},
+                                                   {"px", {.relative = true}},
+                                                   {"exat", {.seconds = true}},
+                                                   {"pxat", {}}};
+  if (parser.EatExclusive(kUnits, &unit, 1)) {
+    time = parser.Next();
+  } else if (!parser.EatFlag(keyword, &has_keyword)) {
+    return false;
+  }
+  parser.Require(!unit || !has_keyword);
+  return true;
+}
+
 std::string ExpireConditions::Parse(Args options) {
-  for (const std::string_view option : options) {
-    if (EqualsIgnoreCase(option, "nx")) {
-      nx_ = true;
-    } else if (EqualsIgnoreCase(option, "xx")) {
-      xx_ = true;
-    } else if (EqualsIgnoreCase(option, "gt")) {
-      gt_ = true;
-    } else if (EqualsIgnoreCase(option, "lt")) {
-      lt_ = true;
-    } else {
-      return "ERR Unsupported option " + std::string(UpToNul(option));
-    }
+  ArgParser parser(options, 0);
+  while (parser.EatFlag("nx", &nx_) || parser.EatFlag("xx", &xx_) || parser.EatFlag("gt", &gt_) ||
+         parser.EatFlag("lt", &lt_)) {
   }
-  if (nx_ && (xx_ || gt_ || lt_)) {
-    return "ERR NX and XX, GT or LT options at the same time are not compatible";
-  }
-  return gt_ && lt_ ? "ERR GT and LT options at the same time are not compatible" : "";
+  if (!parser.done()) parser.Fail("ERR Unsupported option " + std::string(UpToNul(parser.Peek())));
+  parser.Require(!nx_ || !(xx_ || gt_ || lt_),
+                 "ERR NX and XX, GT or LT options at the same time are not compatible");
+  parser.Require(!gt_ || !lt_, "ERR GT and LT options at the same time are not compatible");
+  return parser.error();
 }
 
 bool ExpireConditions::Allow(int64_t old_ms, int64_t new_ms) const {
@@ -31,7 +37,7 @@ bool ExpireConditions::Allow(int64_t old_ms, int64_t new_ms) const {
 
 void ReplyExpiry(Context& ctx, int64_t at_ms, ExpireUnit unit) {
   if (at_ms == keyspace::kNoExpiry) return ctx.reply.Integer(-1);
-  // A time that has come since the last entry is shown as 0.
+  // A time that has passed since the last log entry shows as 0.
   const int64_t ms = unit.relative ? std::max<int64_t>(at_ms - ctx.display_ms(), 0)
                                    : ctx.db.access().ToUnixMs(at_ms);
   ctx.reply.Integer(unit.seconds ? ms / 1000 + (ms % 1000 >= 500) : ms);

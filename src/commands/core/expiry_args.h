@@ -1,8 +1,9 @@
-// Defines what the commands for the times of keys and those for the times of fields share.
+// Arguments and replies that the expiry of keys and the expiry of hash fields share.
 #pragma once
 
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -13,15 +14,27 @@ namespace kiwi::commands {
 // One internal write removes at most this many expired fields. All nodes must use the same number.
 inline constexpr size_t kExpiredFieldsMax = 256;
 
-// This internal write deletes those of its keys that have expired at its log position. Without
+// Internal write that deletes those of its keys that have expired at its log position. Without
 // keys, it only advances the replicated clock.
 inline constexpr std::string_view kExpireCommand = "_expire";
-// This internal write deletes up to kExpiredFieldsMax expired fields from the hashes at its keys.
+// Internal write that deletes up to kExpiredFieldsMax expired fields from the hashes at its keys.
 inline constexpr std::string_view kExpireFieldsCommand = "_expire_fields";
-// <log index> <key>...: this internal write deletes those of the keys that have not changed since the index.
+// Internal write with the arguments `log-index key...`. Deletes those of the keys that have not
+// changed since the index.
 inline constexpr std::string_view kEvictCommand = "_evict";
 
-// Holds the options NX, XX, GT and LT.
+// The options EX, PX, EXAT and PXAT, and the keyword that a command offers in their place.
+struct ExpiryOption {
+  // Consumes one of the options or `keyword`, which is "keepttl" or "persist". An option may be
+  // repeated, but two different ones are a syntax error.
+  bool Eat(ArgParser& parser, std::string_view keyword);
+
+  std::optional<ExpireUnit> unit;  // Set if `time` is.
+  std::string_view time;
+  bool has_keyword = false;
+};
+
+// The options NX, XX, GT and LT.
 class ExpireConditions {
  public:
   // Adds options to those of earlier calls. Returns the text of an error, or an empty string.
@@ -36,7 +49,7 @@ class ExpireConditions {
   bool lt_ = false;
 };
 
-// Answers as TTL and its relatives do for something that exists. `at_ms` may be kNoExpiry.
+// Replies as TTL and its variants do for a key or field that exists. `at_ms` may be kNoExpiry.
 void ReplyExpiry(Context& ctx, int64_t at_ms, ExpireUnit unit);
 
 }  // namespace kiwi::commands

@@ -1,5 +1,5 @@
-// Which commands this build may put into a log that older builds read as well. A command that is new, or
-// whose result changes, gets the next level in its spec, and SupportedFeatureLevel rises with it. The
+// Keeps commands out of the log while older builds still read it. A command that is new, or whose
+// result changes, gets the next level in its spec, and SupportedFeatureLevel rises with it. The
 // cluster's level (raft::Membership::FeatureLevel) follows once all members run such a build.
 #pragma once
 
@@ -7,7 +7,7 @@
 
 namespace kiwi::commands {
 
-// In a file of its own, because the test of rolling upgrades links another one in its place
+// Has its own source file, because the test of rolling upgrades links a replacement
 // (tests/integration/next_build.cc).
 uint64_t SupportedFeatureLevel();
 

@@ -61,15 +61,15 @@ Context ContextOf(keyspace::Keyspace& keyspace, keyspace::Db& db, const HandlerC
           .budget = call.budget};
 }
 
-// Returns false if the call would use a slot that this shard does not serve. The request path lets
-// clients wait or redirects them before it comes to that. Internal commands check for themselves.
+// Returns false if the call would use a slot that this shard does not serve. The request path
+// normally delays or redirects such a call earlier. Internal commands check for themselves.
 bool MayUseSlots(const keyspace::Keyspace& keyspace, const Command& command, Args args) {
   const keyspace::SlotStates& slots = keyspace.slots();
   if (!slots.sharded() || !command.Is(kWrite | kReadOnly) || command.Is(kInternal)) return true;
   return ChangesAllSlots(command) ? !slots.handing_over() : ServesKeys(keyspace, command, args);
 }
 
-// Returns the listener of a migration that must hear of the call, or null.
+// Returns the listener of a slot migration that must see the call, or null.
 keyspace::SlotWatch::Listener* WatchOf(keyspace::Keyspace& keyspace, const Command& command,
                                        const HandlerCall& call) {
   keyspace::SlotWatch::Listener* const watch = keyspace.slot_watch().listener();

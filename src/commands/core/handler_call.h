@@ -1,4 +1,4 @@
-// Calls the handlers of commands. Nobody else does: the applier, the batch runner and scripts use this function.
+// The only place that calls handlers. The applier, the batch runner and scripts all go through it.
 #pragma once
 
 #include <cstdint>
@@ -9,17 +9,17 @@
 
 namespace kiwi::commands {
 
-// A log may name databases that this node does not have any more.
+// The log may name a database that no longer exists.
 bool HasDatabase(const keyspace::Keyspace& keyspace, uint64_t index);
 
-// The fields are those of Context, except for:
+// Fields without a comment are those of Context.
 struct HandlerCall {
   Args args;
   int64_t db = 0;
-  const keyspace::AccessContext& access;  // of the entry, if the command is applied
+  const keyspace::AccessContext& access;  // From the log entry, if the command is applied.
   uint64_t seed = 0;
-  uint64_t client_id = 0;          // who is the cause of the changes: a client of this node; else 0
-  SessionView* session = nullptr;  // null: the command is applied, and may change keys
+  uint64_t client_id = 0;          // The local client that caused the changes, or 0.
+  SessionView* session = nullptr;  // Null if the command is applied and may change keys.
   ServerView* server = nullptr;
   DeferredReply* deferred = nullptr;
   ScriptRun* script = nullptr;

@@ -8,7 +8,6 @@
 #include "base/glob.h"
 #include "base/text.h"
 #include "commands/core/args.h"
-#include "commands/core/command_names.h"
 #include "commands/core/key_access.h"
 #include "commands/core/renames.h"
 #include "commands/core/spec.h"

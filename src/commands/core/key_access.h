@@ -1,5 +1,4 @@
-// The keys among a command's arguments, with what the command does to each. For ACL and COMMAND
-// GETKEYSANDFLAGS.
+// Finds the keys of a call and how it uses each, for ACL and COMMAND GETKEYSANDFLAGS.
 #pragma once
 
 #include <cstdint>
@@ -11,13 +10,18 @@ namespace kiwi::commands {
 
 struct KeyUse {
   int position = 0;
-  uint16_t flags = 0;  // of KeyFlag
+  uint16_t flags = 0;  // KeyFlag bits.
 };
 
-// Appends the keys in the order of CommandTable::KeyPositions. False: the arguments make no sense.
+// Appends the keys in the order of CommandTable::KeyPositions. Returns false if the arguments are
+// malformed.
 bool FindKeyUses(const Command& command, Args args, std::vector<KeyUse>* uses);
 
-// The option of SORT ("BY", "GET") that reads keys which no argument names. Empty: there is none.
-std::string_view OptionThatReadsAnyKey(const Command& command, Args args);
+// Returns the name of an option that may read keys which no argument names, such as SORT's "BY".
+// Returns an empty string if the call has none.
+inline std::string_view OptionThatReadsAnyKey(const Command& command, Args args) {
+  const auto find = command.spec->unnamed_keys_option;
+  return find == nullptr ? std::string_view() : find(args);
+}
 
 }  // namespace kiwi::commands

@@ -1,9 +1,13 @@
-// The keyspace events of Redis: what notify-keyspace-events publishes for the change of a key.
+// Turns the changes of a write into the events of notify-keyspace-events.
+//
+// The command's row (KeyEvents) names the event that every call raises. The handler reports the
+// events that depend on its arguments. "new", "del" and "expired" follow from the state of the key.
 #pragma once
 
 #include <span>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/function_ref.h"
 #include "commands/core/command.h"
@@ -11,25 +15,27 @@
 
 namespace kiwi::commands {
 
-// What a command has made of a key.
+using keyspace::KeyEvent;
+
+// The combined changes that one command has made to a key.
 struct ChangedKey {
   int db = 0;
   std::string key;
-  bool created = false;  // it did not exist before
+  bool created = false;
   bool exists = false;
-  bool expires = false;        // it has a time to live
-  std::string_view also = {};  // These events follow the command's own (AddKeyEvent).
+  std::vector<KeyEvent> reported = {};
 };
 
-// Calls `raise` for each event of one command's changes, in Redis's order. The class is one of
-// keyspace::kEventClasses.
-void ForEachKeyEvent(
-    std::span<const ChangedKey> changes, const keyspace::Cause& cause,
-    FunctionRef<void(const ChangedKey& change, char event_class, std::string_view event)> raise);
-
-// The change of the next key that the handler changes has this event as well. Spaces separate several.
-inline void AddKeyEvent(const Context& ctx, std::string_view event) {
-  if (const keyspace::Cause* cause = ctx.db.access().cause; cause != nullptr) cause->also = event;
+// Reports events for the next key that the handler changes. They follow the event of the row.
+inline void ReportEvents(const Context& ctx, KeyEvent first, KeyEvent second = {}) {
+  if (const keyspace::Cause* cause = ctx.db.access().cause) cause->reported = {first, second};
 }
+
+// Adds a change, which must have a cause, to the earlier changes of its command.
+void AddChange(const keyspace::KeyChange& change, std::vector<ChangedKey>* changes);
+
+// Calls `raise` for each event of one command's changes, in Redis's order.
+void ForEachKeyEvent(std::span<const ChangedKey> changes, const keyspace::Cause& cause,
+                     FunctionRef<void(const ChangedKey& change, KeyEvent event)> raise);
 
 }  // namespace kiwi::commands

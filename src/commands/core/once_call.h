@@ -1,4 +1,4 @@
-// Finds the command inside `ONCE receipt-key seconds command [arg …]`. The rules that depend on a
+// Finds the command inside `ONCE receipt-key seconds command [arg ...]`. Rules that depend on a
 // command, such as its keys, permissions and memory, use this to look through ONCE.
 #pragma once
 
@@ -11,16 +11,16 @@
 
 namespace kiwi::commands {
 
-// The inner command begins at this argument of ONCE.
+// Position of the inner command among the arguments of ONCE.
 inline constexpr size_t kOnceArgs = 3;
 
 struct InnerCall {
   const Command& command;
-  Args args;  // It is the tail of the outer arguments.
+  Args args;  // The tail of the outer arguments.
 };
 
-// Returns the call that `args` make, if it is a write of keys or a script that is complete in one
-// log record and never waits. Internal commands and ONCE itself do not qualify.
+// Returns the call that `args` make if ONCE can wrap it. It must be a write of keys or a script,
+// fit one log record, and never wait. Internal commands and ONCE itself do not qualify.
 std::optional<InnerCall> FindWrappable(Args args);
 
 // Returns the inner call if `command` is ONCE and can wrap it. `args` may have any length.
@@ -32,7 +32,8 @@ inline std::optional<InnerCall> FindInnerCall(const Command& command, Args args)
 // Returns the feature level that the call needs, including its inner call.
 uint64_t FeatureLevelOf(const Command& command, Args args);
 
-// Returns the error of a call of ONCE that cannot run, or an empty string. Its arity is right.
+// Returns the error for a call of ONCE that cannot run, or an empty string. The arity must have
+// been checked.
 std::string OnceError(Args args);
 
 }  // namespace kiwi::commands

@@ -16,6 +16,14 @@ bool IsSecretOption(std::string_view name) {
   return !option || config::kOptions[*option].Has(config::kSecret);
 }
 
+// Redacts and consumes up to `count` arguments.
+void RedactNext(std::span<std::string_view> args, ArgParser& parser, size_t count) {
+  for (; count > 0 && !parser.done(); --count) {
+    args[parser.position()] = kRedacted;
+    parser.Next();
+  }
+}
+
 }  // namespace
 
 namespace redact {
@@ -30,22 +38,24 @@ void AclUser(std::span<std::string_view> args) {
 
 // A call that lacks the protocol version or the user's name still holds a password.
 void Hello(std::span<std::string_view> args) {
-  for (size_t i = 1; i + 1 < args.size(); ++i) {
-    if (EqualsIgnoreCase(args[i], "setname")) {
-      ++i;
-    } else if (EqualsIgnoreCase(args[i], "auth")) {
-      args[++i] = kRedacted;
-      if (i + 1 < args.size()) args[++i] = kRedacted;
+  for (ArgParser parser(args, 1); !parser.done();) {
+    if (parser.Eat("auth")) {
+      RedactNext(args, parser, 2);
+    } else {
+      parser.Eat("setname");
+      parser.Next();
     }
   }
 }
 
 void Migrate(std::span<std::string_view> args) {
-  for (size_t i = 6; i + 1 < args.size(); ++i) {
-    const bool with_name = EqualsIgnoreCase(args[i], "auth2");
-    if (!with_name && !EqualsIgnoreCase(args[i], "auth")) continue;
-    args[++i] = kRedacted;
-    if (with_name && i + 1 < args.size()) args[++i] = kRedacted;
+  static constexpr Keyword<size_t> kSecrets[] = {{"auth", 1}, {"auth2", 2}};
+  for (ArgParser parser(args, 6); !parser.done();) {
+    if (const std::optional<size_t> count = parser.Eat(kSecrets)) {
+      RedactNext(args, parser, *count);
+    } else {
+      parser.Next();
+    }
   }
 }
 

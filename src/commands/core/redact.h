@@ -1,4 +1,4 @@
-// Which arguments are secrets, for everything that shows commands: the slow log, logs, traces.
+// Hides secret arguments wherever commands are shown: in the slow log, in logs and in traces.
 #pragma once
 
 #include <span>
@@ -9,10 +9,10 @@
 
 namespace kiwi::commands {
 
-// The arguments with passwords (of AUTH, HELLO AUTH, ACL SETUSER, CONFIG SET …) replaced by "(redacted)".
+// Returns the arguments with passwords replaced by "(redacted)".
 std::vector<std::string_view> RedactedArgs(const Command& command, Args args);
 
-// For the specs of these commands.
+// For CommandSpec::redact. Unlike the handlers, these also look for passwords in malformed calls.
 namespace redact {
 void Auth(std::span<std::string_view> args);
 void AclUser(std::span<std::string_view> args);

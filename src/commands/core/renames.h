@@ -1,8 +1,8 @@
 // Implements rename-command: the names under which the clients of one node call commands.
 //
-// The session translates each name as it parses a request, so that the log, transactions and all else
-// know only the original names. A script calls commands while it is applied, so its entry carries the
-// renames of the node that has admitted it (ScriptAdmission).
+// The session translates each name as it parses a request, so the log and everything else see only
+// the original names. A script calls commands while it is applied, so its entry carries the renames
+// of the node that admitted it (ScriptAdmission).
 #pragma once
 
 #include <optional>
@@ -15,7 +15,7 @@
 
 namespace kiwi::commands {
 
-// Views the encoded renames, which must outlive it.
+// A view of encoded renames, which must outlive it.
 class Renames {
  public:
   // Encodes lines such as `CONFIG b840fc02` and `FLUSHALL ""`, which take effect one after the other.
@@ -36,8 +36,8 @@ class Renames {
   // itself if no rename concerns it, and nullopt if the command has lost this name.
   std::optional<std::string_view> Resolve(std::string_view name) const;
 
-  // Works like CommandTable::Find, and gives `args` the original name if it finds a command. It does the
-  // same for the command inside ONCE, whose name becomes empty if it is hidden.
+  // Works like CommandTable::Find, and puts the original name into `args` if it finds a command.
+  // Also translates the command inside ONCE, whose name becomes empty if it was renamed away.
   const Command* Translate(std::span<std::string_view> args) const;
 
  private:

@@ -1,4 +1,4 @@
-// The arguments that SCAN and the SCANs of collections share, and their reply.
+// Options and replies that SCAN, HSCAN, SSCAN and ZSCAN share. keys/scan.cc implements them.
 #pragma once
 
 #include <cstdint>
@@ -12,25 +12,25 @@
 
 namespace kiwi::commands {
 
-// A pattern as KEYS and MATCH take it: a glob (base/glob.h), but one with more than a thousand stars
-// that something follows matches nothing, because Redis gives up there.
+// The glob pattern (base/glob.h) of KEYS and MATCH. As in Redis, a pattern with more than a
+// thousand inner stars matches nothing.
 class KeyPattern {
  public:
   // Matching is charged to `budget`, if given. Nothing matches once that is overdrawn.
   explicit KeyPattern(std::string_view glob, Budget* budget = nullptr);
 
   bool Matches(std::string_view text) const;
-  // Has taken so long that no stripe may be held meanwhile; or that whoever asks must be content with
-  // what was found. It is the sum over all texts since Forget().
+  // Both judge the total work of all matches since Forget(). A slow pattern must not be matched
+  // while a stripe is held, and a hopeless one ends the scan.
   bool slow() const { return excess_ > kSlowExcess; }
   bool hopeless() const { return excess_ > kHopelessExcess; }
   void Forget() { excess_ = 0; }
-  bool literal() const { return kind_ == Kind::kLiteral; }  // matches only itself
+  bool literal() const { return kind_ == Kind::kLiteral; }  // Matches only itself.
 
  private:
   enum class Kind : uint8_t { kAll, kNothing, kLiteral, kGlob };
 
-  static constexpr size_t kSlowExcess = 200'000;  // steps: about a millisecond
+  static constexpr size_t kSlowExcess = 200'000;  // Matching steps, about a millisecond.
   static constexpr size_t kHopelessExcess = 500'000'000;
 
   std::string glob_;
@@ -45,17 +45,17 @@ struct ScanOptions {
   size_t count = 10;
   KeyPattern match{"*"};
   std::optional<keyspace::Type> type;  // SCAN only
-  bool names_only = false;             // NOVALUES or NOSCORES is given.
+  bool names_only = false;             // NOVALUES or NOSCORES
   std::optional<uint16_t> slot;        // CLUSTERSCAN only
 };
 
 enum class Scanned : uint8_t { kKeys, kHash, kSet, kZset };
 
-// Reads a cursor. False: the error is written.
+// Both return false after replying with an error. The options start at args[first].
 bool ParseCursor(Context& ctx, std::string_view text, uint64_t* cursor);
-// Reads the options from args[first] on.
 bool ParseScanOptions(Context& ctx, size_t first, Scanned scanned, ScanOptions* options);
-// The reply of a SCAN whose elements come one by one, and its cursor behind them.
+
+// Builds the reply of a scan whose cursor and length are known only after its elements.
 class ScanReply {
  public:
   explicit ScanReply(protocol::ReplyWriter& reply) : reply_(reply), begin_(reply.buffer().size()) {}
@@ -64,7 +64,7 @@ class ScanReply {
     ++count_;
   }
   void End(uint64_t cursor);
-  // Nothing was written, but for the error.
+  // Removes the elements that were added.
   void TakeBack() { reply_.buffer().resize(begin_); }
   void Fail(std::string_view error) {
     TakeBack();

@@ -1,4 +1,5 @@
-// Makes the rows of the command table. A family lists its commands like this:
+// Builds the rows of the command table, and names their properties for COMMAND, ACL and HELP. A
+// family lists its commands like this:
 //
 //   constexpr CommandSpec kListCommands[] = {
 //       Spec("lpush", Lpush, -3, kWrite | kDenyOom | kFast, kInsertsIntoKey,
@@ -8,7 +9,9 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <span>
+#include <string>
 #include <string_view>
 #include <vector>
 
@@ -50,13 +53,14 @@ inline constexpr KeyArgs kTakesFromKey = OneKey(kKeyRW | kKeyAccess | kKeyDelete
 
 inline constexpr std::string_view kHelpSummary = "Lists the subcommands.";
 
-// Answers HELP with the syntax and the summary of each subcommand of the container in args[0].
+// Replies to HELP with the syntax and summary of each subcommand of the container in args[0].
 void ReplySubcommands(Context& ctx);
 void ReplySubcommandsOf(std::string_view container, protocol::ReplyWriter& reply);
-// Answers HELP with these lines, between the usage line and HELP itself, as Redis does.
+// Replies to HELP with `lines`, between a usage line and the entry for HELP itself, as Redis does.
 void ReplyHelp(protocol::ReplyWriter& reply, std::string_view command,
                std::span<const std::string_view> lines);
-// Answers the error for a subcommand whose arguments are wrong.
+// The error for a subcommand with wrong arguments. `command` is the container's name in upper case.
+std::string SubcommandError(Args args, std::string_view command);
 void ReplySubcommandError(Context& ctx, std::string_view command);
 
 constexpr CommandSpec Container(std::string_view name, std::span<const CommandSpec> subcommands,
@@ -69,5 +73,13 @@ constexpr CommandSpec Help(std::string_view since) {
   return Spec("help", ReplySubcommands, 2, kLoading | kStale, kNoKeys,
               {"", since, "O(1)", kHelpSummary});
 }
+
+// --- the names that COMMAND and ACL show ---
+
+std::vector<std::string_view> FlagNames(const CommandSpec& spec);
+std::vector<std::string_view> KeyFlagNames(uint16_t key_flags);
+std::vector<std::string_view> CategoryNames(uint32_t categories);  // Without the "@".
+std::optional<Category> CategoryByName(std::string_view name);     // In any case.
+std::string_view GroupName(Group group);
 
 }  // namespace kiwi::commands

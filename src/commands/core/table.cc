@@ -6,7 +6,7 @@
 #include "base/check.h"
 #include "base/numbers.h"
 #include "base/text.h"
-#include "commands/core/growth.h"
+#include "commands/core/budget.h"
 #include "commands/core/renames.h"
 #include "commands/core/spec.h"
 

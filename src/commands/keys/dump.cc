@@ -1,16 +1,27 @@
-// DUMP and RESTORE.
+#include "commands/keys/dump.h"
+
 #include <algorithm>
 #include <limits>
+#include <memory>
 #include <string>
 #include <utility>
+#include <vector>
 
+#include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
-#include "commands/core/growth.h"
 #include "commands/core/spec.h"
-#include "commands/keys/value_transfer.h"
 #include "commands/types/effects.h"
+#include "keyspace/types/hash_value.h"
+#include "keyspace/types/list_value.h"
+#include "keyspace/types/set_value.h"
+#include "keyspace/types/stream_value.h"
+#include "keyspace/types/string_value.h"
+#include "keyspace/types/type.h"
+#include "keyspace/types/value_cursor.h"
+#include "keyspace/types/zset_value.h"
+#include "rdb/format/codes.h"
 #include "rdb/format/encoding.h"
 #include "rdb/values/decoder.h"
 #include "rdb/values/encoder.h"
@@ -18,9 +29,283 @@
 namespace kiwi::commands {
 namespace {
 
+using keyspace::Db;
 using keyspace::kNoExpiry;
 using keyspace::Object;
+using keyspace::Stream;
 using protocol::ReplyWriter;
+
+constexpr size_t kStreamPartBytes = 80;  // The memory of an entry or a consumer, without its names.
+
+// Looking up a group or a consumer compares whole names, which may be huge. So consumers and
+// pending entries are added in batches that are larger than these names.
+void MergeGroup(const keyspace::StreamGroup& from, Stream& to, FunctionRef<void(size_t)> added) {
+  constexpr size_t kBatchBytes = 64 << 10;
+  std::vector<std::pair<const keyspace::StreamConsumer*, std::vector<keyspace::StreamId>>> batch;
+  size_t bytes = kStreamPartBytes;
+  const auto flush = [&] {
+    if (to.FindGroup(from.name) == nullptr) to.AddGroup(keyspace::StreamGroup(from.name));
+    to.ChangeGroup(from.name, [&](keyspace::StreamGroup& copy) {
+      copy.last_id = from.last_id;
+      copy.entries_read = from.entries_read;
+      for (const auto& [consumer, ids] : batch) {
+        keyspace::StreamConsumer& owner = copy.SeeConsumer(*consumer->name, consumer->seen_ms);
+        owner.active_ms = consumer->active_ms;
+        for (const keyspace::StreamId id : ids) {
+          const keyspace::PendingEntry& original = *from.pending().Find(id);
+          keyspace::PendingEntry& entry = copy.Assign(id, owner);
+          entry.delivered_ms = original.delivered_ms;
+          entry.deliveries = original.deliveries;
+        }
+      }
+    });
+    batch.clear();
+    added(std::exchange(bytes, 0) + from.name.size());
+  };
+  from.consumers().ForEach([&](const auto& consumer) {
+    const auto add = [&](const keyspace::StreamId* id) {
+      if (bytes >= kBatchBytes + from.name.size() + 2 * consumer->name->size()) flush();
+      if (batch.empty() || batch.back().first != &*consumer) {
+        batch.push_back({&*consumer, {}});
+        bytes += consumer->name->size();
+      }
+      if (id != nullptr) batch.back().second.push_back(*id);
+      bytes += kStreamPartBytes;
+    };
+    add(nullptr);
+    consumer->pending.ForEach([&](const keyspace::StreamId& id) { add(&id); });
+  });
+  flush();
+}
+
+// Adds the entries, groups, consumers and pending entries of `from` to `to`. Calls `added` with the
+// memory of each part, and `added` may empty `to`. Returns false unless the entries of `from` come
+// after those of `to`.
+bool MergeStream(const Stream& from, Stream& to, FunctionRef<void(size_t bytes)> added) {
+  bool ordered = true;
+  from.ForEachLeaf([&](const keyspace::StreamLeaf& leaf) {
+    ordered &= to.LoadLeaf(leaf.first(), leaf.live(), leaf.deleted(), leaf.block());
+    added(kStreamPartBytes + leaf.block().size());
+  });
+  from.groups().ForEach([&](const auto& group) { MergeGroup(*group, to, added); });
+  return ordered;
+}
+
+// Only a string is written together with its expiry. Store sets that of the other types.
+void StoreString(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms) {
+  StringSet(db, key, value.elements.front(), at_ms);
+}
+
+void StoreList(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t) {
+  keyspace::ListWriter list(db, key);
+  for (const std::string& element : value.elements) list.Insert(list.size(), element);
+}
+
+void StoreSet(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t) {
+  keyspace::SetWriter set(db, key);
+  for (const std::string& member : value.elements) set.Add(member);
+}
+
+void StoreZset(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t) {
+  keyspace::ZsetWriter set(db, key);
+  for (const auto& [member, score] : value.scores) set.Set(member, score);
+}
+
+int64_t ExpiryOfField(const Db& db, const rdb::DecodedValue& value, size_t i) {
+  const int64_t unix_ms = i < value.field_expiries.size() ? value.field_expiries[i] : kNoExpiry;
+  return unix_ms == kNoExpiry ? kNoExpiry : db.access().FromUnixMs(unix_ms);
+}
+
+// Returns true for a hash whose fields have all expired.
+bool HasNoLiveField(const Db& db, const rdb::DecodedValue& value) {
+  for (size_t i = 0; i < value.fields.size(); ++i) {
+    if (!keyspace::HasPassed(ExpiryOfField(db, value, i), db.access().now_ms)) return false;
+  }
+  return !value.fields.empty();
+}
+
+void StoreHash(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t) {
+  keyspace::HashWriter hash(db, key);
+  for (size_t i = 0; i < value.fields.size(); ++i) {
+    hash.Set(value.fields[i].first, value.fields[i].second, ExpiryOfField(db, value, i));
+  }
+}
+
+void ConvertUnixTimes(const Db& db, Stream& stream) {
+  // Within this bound, the distance from now cannot overflow.
+  static constexpr int64_t kTimeMaxMs = int64_t{1} << 62;
+  stream.ConvertTimes([&](int64_t unix_ms) {
+    return db.access().FromUnixMs(std::clamp(unix_ms, -kTimeMaxMs, kTimeMaxMs));
+  });
+}
+
+void StoreStream(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t) {
+  ConvertUnixTimes(db, value.stream);
+  const keyspace::StreamWriter stored(db, key, std::move(value.stream));
+}
+
+void Store(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms) {
+  // Indexed by type.
+  constexpr void (*kStore[])(Db&, std::string_view, rdb::DecodedValue&, int64_t) = {
+#define KIWI_ROW(name) Store##name,
+      KIWI_TYPES(KIWI_ROW)
+#undef KIWI_ROW
+  };
+  kStore[static_cast<size_t>(value.type)](db, key, value, at_ms);
+  if (at_ms != kNoExpiry && !db.FindNoTouch(key)->has_expiry()) db.SetExpiry(key, at_ms);
+}
+
+// Records the key's usage for eviction. An idle time that reaches back beyond the start of the
+// clock is clamped.
+void NoteUse(Db& db, std::string_view key, const KeyUsage& use) {
+  if (use.idle_s < 0 && use.frequency < 0) return;
+  const int64_t now_s = std::max<int64_t>(db.access().now_ms / 1000, db.access().access_s);
+  const int64_t used_s = std::clamp<int64_t>(now_s - std::max<int64_t>(use.idle_s, 0), 1, now_s);
+  const uint8_t frequency =
+      use.frequency < 0 ? keyspace::Access::kNewFrequency : static_cast<uint8_t>(use.frequency);
+  db.FindNoTouch(key)->NoteAccess(keyspace::Access(static_cast<uint32_t>(used_s), frequency));
+}
+
+// The three functions below end a piece once it takes `bytes_max` of memory.
+void SplitString(keyspace::StringCursor& whole, size_t bytes_max, PieceSink sink) {
+  for (bool more = true; more;) {
+    std::string bytes;
+    while (more && bytes.size() < bytes_max) more = whole.Next(&bytes);
+    if (!sink(rdb::EncodeString(bytes), bytes.size())) return;
+  }
+}
+
+void SplitStream(const Stream& whole, const keyspace::AccessContext& access, size_t bytes_max,
+                 PieceSink sink) {
+  Stream piece;
+  size_t bytes = 0;
+  bool wanted = true;
+  const auto finish_piece = [&] {
+    piece.last_id = whole.last_id;
+    piece.max_deleted_id = whole.max_deleted_id;
+    piece.entries_added = whole.entries_added;
+    wanted = wanted && sink(rdb::EncodeStream(piece, access), bytes);
+    piece = {};
+    bytes = 0;
+  };
+  MergeStream(whole, piece, [&](size_t added) {
+    bytes += added;
+    if (bytes >= bytes_max) finish_piece();
+  });
+  finish_piece();
+}
+
+void SplitCollection(keyspace::Type type, const keyspace::ElementCursor& whole,
+                     const keyspace::AccessContext& access, size_t bytes_max, PieceSink sink) {
+  struct CopiedElement {
+    std::string text;
+    std::string value;
+    double score;
+    int64_t expire_at_ms;
+  };
+  std::vector<CopiedElement> copies;
+  size_t bytes = 0;
+  bool wanted = true;
+  const auto visit_copies = [&](FunctionRef<void(const keyspace::Element&)> visit) {
+    for (const auto& [text, value, score, at_ms] : copies) visit({text, value, score, at_ms});
+  };
+  const auto finish_piece = [&] {
+    const keyspace::ElementCursor piece = {.size = copies.size(),
+                                           .for_each = visit_copies,
+                                           .has_expiring_fields = whole.has_expiring_fields};
+    wanted = wanted && sink(rdb::EncodeCollection(type, piece, access), bytes);
+    copies.clear();
+    bytes = 0;
+  };
+  whole.for_each([&](const keyspace::Element& element) {
+    if (bytes >= bytes_max) finish_piece();
+    if (!wanted) return;
+    copies.push_back({std::string(element.text), std::string(element.value), element.score,
+                      element.expire_at_ms});
+    bytes += sizeof(CopiedElement) + element.text.size() + element.value.size();
+  });
+  finish_piece();
+}
+
+}  // namespace
+
+bool IsSlowToDump(const Object& object) {
+  if (object.memory_bytes() > kMaxBytesAtOnce) return true;
+  const keyspace::Type type = object.type();
+  if (type == keyspace::Type::kString || type == keyspace::Type::kStream) return false;
+  return WalkElements(object).size > kMaxStepsAtOnce;
+}
+
+std::function<std::string()> HoldForDump(const Db& db, const Object& object) {
+  const keyspace::Type type = object.type();
+  if (type == keyspace::Type::kString) {
+    keyspace::StringScratch scratch;
+    const auto held =
+        std::make_shared<HeldString>(db.keyspace(), &object, StringBytes(object, scratch));
+    return [held] { return rdb::EncodeString(held->Bytes()); };
+  }
+  if (type == keyspace::Type::kStream) {
+    // The copy of a stream shares its data.
+    return [stream = StreamOf(object), access = db.access()] {
+      return rdb::EncodeStream(stream, access);
+    };
+  }
+  return [type, cursor = HoldElements(db.keyspace(), object, rdb::EncodedRange(type)),
+          access = db.access()] { return rdb::EncodeCollection(type, cursor, access); };
+}
+
+HeldPieces HoldForDumpInPieces(const Db& db, const Object& object) {
+  const keyspace::Type type = object.type();
+  // The name of the key travels with each piece, so a long one makes them larger.
+  const size_t bytes_max = std::max<size_t>(256 << 10, object.key().size());
+  if (type == keyspace::Type::kString && !keyspace::StringCursor::Can(object)) {
+    return [value = rdb::EncodeValue(object, db.access()),
+            bytes = object.memory_bytes()](PieceSink sink) { sink(value, bytes); };
+  }
+  if (type == keyspace::Type::kString) {
+    const auto cursor =
+        std::make_shared<keyspace::StringCursor>(db.keyspace(), object, 0, StringLength(object));
+    return [cursor, bytes_max](PieceSink sink) { SplitString(*cursor, bytes_max, sink); };
+  }
+  if (type == keyspace::Type::kStream) {
+    return [stream = StreamOf(object), access = db.access(), bytes_max](PieceSink sink) {
+      SplitStream(stream, access, bytes_max, sink);
+    };
+  }
+  return [type, cursor = HoldElements(db.keyspace(), object, rdb::EncodedRange(type)),
+          access = db.access(),
+          bytes_max](PieceSink sink) { SplitCollection(type, cursor, access, bytes_max, sink); };
+}
+
+void RestoreValue(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
+                  const KeyUsage& use) {
+  db.Delete(key);
+  ExtendValue(db, key, value, at_ms, use);
+}
+
+bool ExtendValue(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
+                 const KeyUsage& use) {
+  const Object* const present = db.FindNoTouch(key);
+  if (present != nullptr && present->type() != value.type) return false;
+  if (present != nullptr && value.type == keyspace::Type::kString) {
+    StringAppend(db, key, value.elements.front());
+    return true;
+  }
+  if (present != nullptr && value.type == keyspace::Type::kStream) {
+    ConvertUnixTimes(db, value.stream);
+    const keyspace::StreamWriter stream(db, key);
+    return value.stream.last_id == stream->last_id &&
+           MergeStream(value.stream, *stream, [](size_t) {});
+  }
+  if (keyspace::HasPassed(at_ms, db.access().now_ms) || HasNoLiveField(db, value)) return true;
+  Store(db, key, value, at_ms);
+  NoteUse(db, key, use);
+  return true;
+}
+
+namespace {
+
+// --- DUMP and RESTORE ---
 
 void Dump(Context& ctx) {
   const Object* const object = ctx.db.Find(ctx.args[1]);
@@ -42,35 +327,26 @@ struct RestoreOptions {
   KeyUsage use;
 };
 
-bool ParseRestoreOptions(Context& ctx, RestoreOptions* options) {
-  for (size_t i = 4; i < ctx.args.size(); ++i) {
-    const std::string_view option = ctx.args[i];
-    const bool has_value = i + 1 < ctx.args.size();
-    if (EqualsIgnoreCase(option, "replace")) {
-      options->replace = true;
-    } else if (EqualsIgnoreCase(option, "absttl")) {
-      options->absolute_ttl = true;
-    } else if (EqualsIgnoreCase(option, "idletime") && has_value && options->use.frequency == -1) {
-      if (!IntArg(ctx, ctx.args[++i], &options->use.idle_s)) return false;
-      if (options->use.idle_s < 0) {
-        ctx.reply.Error("ERR Invalid IDLETIME value, must be >= 0");
-        return false;
-      }
-    } else if (EqualsIgnoreCase(option, "freq") && has_value && options->use.idle_s == -1) {
-      if (!IntArg(ctx, ctx.args[++i], &options->use.frequency)) return false;
-      if (options->use.frequency < 0 || options->use.frequency > 255) {
-        ctx.reply.Error("ERR Invalid FREQ value, must be >= 0 and <= 255");
-        return false;
-      }
+RestoreOptions ParseRestoreOptions(ArgParser& parser) {
+  RestoreOptions options;
+  KeyUsage& use = options.use;
+  while (parser.More()) {
+    if (use.frequency == -1 && parser.Eat("idletime", 1)) {
+      use.idle_s = parser.Int();
+      parser.Require(use.idle_s >= 0, "ERR Invalid IDLETIME value, must be >= 0");
+    } else if (use.idle_s == -1 && parser.Eat("freq", 1)) {
+      use.frequency = parser.Int();
+      parser.Require(use.frequency >= 0 && use.frequency <= 255,
+                     "ERR Invalid FREQ value, must be >= 0 and <= 255");
     } else {
-      ctx.reply.Error(kSyntaxError);
-      return false;
+      parser.Require(parser.EatFlag("replace", &options.replace) ||
+                     parser.EatFlag("absttl", &options.absolute_ttl));
     }
   }
-  return true;
+  return options;
 }
 
-// When the key expires by TTL and ABSTTL; 0 is never.
+// Converts the ttl argument, in which 0 means no expiry, to a time of the replicated clock.
 int64_t ExpireTime(Context& ctx, int64_t ttl, bool absolute) {
   if (ttl == 0) return kNoExpiry;
   if (absolute) return ctx.db.access().FromUnixMs(ttl);
@@ -79,7 +355,7 @@ int64_t ExpireTime(Context& ctx, int64_t ttl, bool absolute) {
   return overflow ? std::numeric_limits<int64_t>::max() : at_ms;
 }
 
-// Returns false after writing an error. A payload that is not compressed always fits the budget.
+// Returns false after replying with an error. An uncompressed payload always fits the budget.
 bool DecodeWithinBudget(Context& ctx, std::string_view body, rdb::DecodedValue* value) {
   const int64_t allowance = static_cast<int64_t>(body.size()) * rdb::kUnpackGrowthMax;
   const int64_t bytes_max = BudgetWith(ctx, {.growth = allowance}).growth_left();
@@ -103,8 +379,9 @@ bool DecodeWithinBudget(Context& ctx, std::string_view body, rdb::DecodedValue* 
 }
 
 void Restore(Context& ctx) {
-  RestoreOptions options;
-  if (!ParseRestoreOptions(ctx, &options)) return;
+  ArgParser parser(ctx.args, 4);
+  const RestoreOptions options = ParseRestoreOptions(parser);
+  if (!parser.Check(ctx)) return;
   const std::string_view key = ctx.args[1];
   if (!options.replace && ctx.db.Find(key) != nullptr) {
     return ctx.reply.Error("BUSYKEY Target key name already exists.");
@@ -153,6 +430,21 @@ constexpr CommandSpec kDumpCommands[] = {
 };
 
 }  // namespace
+
+void effects::Restore(const AppliedCommand& done, EffectWriter& out) {
+  const Object* const object = done.object();
+  // A replica may not know a newer format, or may know only that of another vendor.
+  if (object == nullptr || rdb::PayloadVersion(done.args()[3]) > rdb::kVersion) {
+    return State(done, out);
+  }
+  ArgParser parser(done.args(), 4);
+  if (!object->has_expiry() || ParseRestoreOptions(parser).absolute_ttl) return AsSent(done, out);
+  std::vector<std::string_view> args(done.args().begin(), done.args().end());
+  const std::string expiry = done.ExpiryOf(*object);
+  args[2] = expiry;
+  args.emplace_back("ABSTTL");
+  out.Add(args);
+}
 
 Family DumpCommands() { return {Group::kGeneric, kDumpCommands}; }
 

@@ -1,4 +1,5 @@
-// Times to live: the EXPIRE family, the TTL family, PERSIST, and the server's own expiry.
+// EXPIRE, TTL, PERSIST and their variants, and the internal writes that remove expired, evicted and
+// migrated keys.
 #include <string>
 #include <vector>
 
@@ -48,10 +49,10 @@ void Pexpiretime(Context& ctx) { ReplyTime(ctx, {.seconds = false, .relative = f
 
 void Persist(Context& ctx) { ctx.reply.Integer(ctx.db.ClearExpiry(ctx.args[1])); }
 
-// Proposed for keys that a read or the leader's expiry cycle saw past their time. A key that was set
-// again in the meantime stays, as does one whose time the log does not see come. Without keys, proposed
-// when the leader's wall clock was set, it brings the time into the log. A key that is being handed over
-// stays too, so that only the shard that gets it raises its event.
+// Deletes the keys that a read or the leader's expiry cycle found expired. A key stays if it was
+// set again meanwhile, or if it has not expired by the time of this entry. A key whose slot is
+// being handed over also stays, so that only the receiving shard raises its event. Without keys,
+// the command only brings a new time into the log, after the leader's wall clock was set.
 void RemoveExpired(Context& ctx) {
   int64_t gone = 0;
   for (const std::string_view key : ctx.args.subspan(1)) {
@@ -64,7 +65,8 @@ void RemoveExpired(Context& ctx) {
 void DeleteUnchanged(Context& ctx, std::string_view since, Args keys) {
   uint64_t index = 0;
   if (!ParseUint64(since, &index)) return ctx.reply.Integer(0);
-  // All are checked first, because a deletion looks like a change to the keys that share its cell.
+  // Checks all keys before deleting any, because a deletion looks like a change to the keys that
+  // share its cell.
   std::vector<std::string_view> unchanged;
   keyspace::Prefetch prefetch(ctx.keyspace);
   for (const std::string_view key : keys) {

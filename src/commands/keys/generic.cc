@@ -1,5 +1,6 @@
-// Keys of any type: existence, type, deletion, renaming, copying.
+// Commands for keys of any type: existence, deletion, renaming, copying, and OBJECT.
 #include <algorithm>
+#include <vector>
 
 #include "base/numbers.h"
 #include "commands/core/args.h"
@@ -61,18 +62,32 @@ void RenameKey(Context& ctx, bool only_if_free) {
 void Rename(Context& ctx) { RenameKey(ctx, false); }
 void Renamenx(Context& ctx) { RenameKey(ctx, true); }
 
-void Copy(Context& ctx) {
-  int to_index = ctx.db.index();
+struct CopyOptions {
   bool replace = false;
-  for (size_t i = 3; i < ctx.args.size(); ++i) {
-    if (EqualsIgnoreCase(ctx.args[i], "replace")) {
-      replace = true;
-    } else if (EqualsIgnoreCase(ctx.args[i], "db") && i + 1 < ctx.args.size()) {
-      if (!DbArg(ctx, ctx.args[++i], &to_index)) return;
+  std::vector<int> databases;  // Positions of the values of DB. The last one counts.
+};
+
+CopyOptions ParseCopyOptions(ArgParser& parser) {
+  CopyOptions options;
+  while (parser.More()) {
+    if (parser.Eat("db", 1)) {
+      options.databases.push_back(static_cast<int>(parser.position()));
+      parser.Next();
     } else {
-      return ctx.reply.Error(kSyntaxError);
+      parser.Require(parser.EatFlag("replace", &options.replace));
     }
   }
+  return options;
+}
+
+void Copy(Context& ctx) {
+  ArgParser parser(ctx.args, 3);
+  const auto [replace, databases] = ParseCopyOptions(parser);
+  int to_index = ctx.db.index();
+  for (const int at : databases) {
+    if (!DbArg(ctx, ctx.args[static_cast<size_t>(at)], &to_index)) return;
+  }
+  if (!parser.Check(ctx)) return;
   const std::string_view from = ctx.args[1];
   const std::string_view to = ctx.args[2];
   if (to_index == ctx.db.index() && from == to) return ctx.reply.Error(kSameObject);
@@ -93,25 +108,26 @@ void Move(Context& ctx) {
 }
 
 void FindCopyDatabases(Args args, std::vector<int>* positions) {
-  for (size_t i = 3; i + 1 < args.size(); ++i) {
-    if (EqualsIgnoreCase(args[i], "db")) positions->push_back(static_cast<int>(++i));
-  }
+  ArgParser parser(args, 3);
+  for (const int at : ParseCopyOptions(parser).databases) positions->push_back(at);
+}
+
+// Cluster mode has only database 0.
+std::string_view DatabaseInClusterMode(std::string_view text) {
+  int64_t db = 0;
+  return ParseInt64(text, &db) && db != 0 ? kDbOutOfRange : "";
 }
 
 std::string_view CopyInClusterMode(Args args) {
-  for (size_t i = 3; i + 1 < args.size(); ++i) {
-    int64_t db = 0;
-    if (EqualsIgnoreCase(args[i], "db") && ParseInt64(args[i + 1], &db) && db != 0) {
-      return kDbOutOfRange;
-    }
+  ArgParser parser(args, 3);
+  for (const int at : ParseCopyOptions(parser).databases) {
+    const std::string_view error = DatabaseInClusterMode(args[static_cast<size_t>(at)]);
+    if (!error.empty()) return error;
   }
   return {};
 }
 
-std::string_view MoveInClusterMode(Args args) {
-  int64_t db = 0;
-  return ParseInt64(args[2], &db) && db != 0 ? kDbOutOfRange : "";
-}
+std::string_view MoveInClusterMode(Args args) { return DatabaseInClusterMode(args[2]); }
 
 uint64_t GrowthOfCopy(Args args, const Db* db) {
   if (db == nullptr) return kUnknownGrowth;
@@ -178,5 +194,79 @@ constexpr CommandSpec kGenericCommands[] = {
 }  // namespace
 
 Family GenericCommands() { return {Group::kGeneric, kGenericCommands}; }
+
+namespace {
+
+// --- OBJECT ---
+
+// Finds the key without noting an access. Returns null after replying with null if it is missing.
+const Object* Find(Context& ctx) {
+  const Object* object = ctx.db.FindNoTouch(ctx.args[2]);
+  if (object == nullptr) ctx.reply.Null();
+  return object;
+}
+
+void Encoding(Context& ctx) {
+  if (const Object* object = Find(ctx)) ctx.reply.Bulk(object->encoding_name());
+}
+
+uint32_t NowSeconds(const Context& ctx) { return static_cast<uint32_t>(ctx.display_ms() / 1000); }
+
+void Freq(Context& ctx) {
+  const Object* object = Find(ctx);
+  if (object == nullptr) return;
+  const keyspace::KeyspaceOptions& options = ctx.keyspace.options();
+  if (!CountsAccesses(options.eviction_policy())) {
+    return ctx.reply.Error(
+        "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note "
+        "that when switching between policies at runtime LRU and LFU data will take some time to "
+        "adjust.");
+  }
+  ctx.reply.Integer(object->access().Frequency(NowSeconds(ctx), options.frequency_scale()));
+}
+
+void Idletime(Context& ctx) {
+  const Object* object = Find(ctx);
+  if (object == nullptr) return;
+  if (CountsAccesses(ctx.keyspace.options().eviction_policy())) {
+    return ctx.reply.Error(
+        "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when "
+        "switching between policies at runtime LRU and LFU data will take some time to adjust.");
+  }
+  ctx.reply.Integer(object->access().IdleSeconds(NowSeconds(ctx)));
+}
+
+// No two keys share a value, as in Valkey.
+void Refcount(Context& ctx) {
+  if (Find(ctx) != nullptr) ctx.reply.Integer(1);
+}
+
+constexpr CommandSpec kObjectSubcommands[] = {
+    Spec("encoding", Encoding, 3, kReadOnly, SubcommandKey(kKeyRO),
+         {"key", "2.2.3", "O(1)", "Answers how a value is kept in memory."},
+         {.tips = "nondeterministic_output", .cost = NoCost}),
+    Spec("freq", Freq, 3, kReadOnly, SubcommandKey(kKeyRO),
+         {"key", "4.0.0", "O(1)", "Answers how often a key was used lately."},
+         {.tips = "nondeterministic_output", .cost = NoCost}),
+    Spec("help", ReplySubcommands, 2, kLoading | kStale, kNoKeys,
+         {"", "6.2.0", "O(1)", "Answers a list of the subcommands."}),
+    Spec("idletime", Idletime, 3, kReadOnly, SubcommandKey(kKeyRO),
+         {"key", "2.2.3", "O(1)", "Answers how long a key has not been used, in seconds."},
+         {.tips = "nondeterministic_output", .cost = NoCost}),
+    Spec("refcount", Refcount, 3, kReadOnly, SubcommandKey(kKeyRO),
+         {"key", "2.2.3", "O(1)", "Answers how many references to a value there are."},
+         {.tips = "nondeterministic_output", .cost = NoCost}),
+};
+
+constexpr CommandSpec kObjectCommands[] = {
+    Spec("object", nullptr, -2, 0, kNoKeys,
+         {"", "2.2.3", "Depends on the subcommand",
+          "Answers what is known of a value besides the value."},
+         {.subcommands = kObjectSubcommands}),
+};
+
+}  // namespace
+
+Family ObjectCommands() { return {Group::kGeneric, kObjectCommands}; }
 
 }  // namespace kiwi::commands

@@ -1,5 +1,4 @@
-// Whole databases: how large they are, and emptying and exchanging them. The writes run in the
-// applier, in log order, on every node.
+// Commands for whole databases: DBSIZE, FLUSHDB, FLUSHALL and SWAPDB.
 #include "base/numbers.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
@@ -11,24 +10,16 @@ namespace {
 
 void DbSize(Context& ctx) { ctx.reply.Integer(static_cast<int64_t>(ctx.db.size())); }
 
-// FLUSHDB and FLUSHALL take ASYNC or SYNC. Both mean the same here: a database is emptied at its
-// place in the log, and its memory is given back behind that.
-bool FlushMode(Context& ctx) {
-  const bool ok =
-      ctx.args.size() == 1 || (ctx.args.size() == 2 && (EqualsIgnoreCase(ctx.args[1], "async") ||
-                                                        EqualsIgnoreCase(ctx.args[1], "sync")));
-  if (!ok) ctx.reply.Error(kSyntaxError);
-  return ok;
-}
-
+// ASYNC and SYNC mean the same: the database is emptied at the command's position in the log, and
+// its memory is freed in the background.
 void FlushDb(Context& ctx) {
-  if (!FlushMode(ctx)) return;
+  if (!IsFlushMode(ctx.args, 1)) return ctx.reply.Error(kSyntaxError);
   ctx.db.Clear();
   ctx.reply.Ok();
 }
 
 void FlushAll(Context& ctx) {
-  if (!FlushMode(ctx)) return;
+  if (!IsFlushMode(ctx.args, 1)) return ctx.reply.Error(kSyntaxError);
   for (int i = 0; i < ctx.keyspace.databases(); ++i) {
     keyspace::Db(ctx.keyspace, i, ctx.db.access()).Clear();
   }

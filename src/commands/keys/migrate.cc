@@ -19,7 +19,7 @@
 namespace kiwi::commands {
 namespace {
 
-// Keys may change while they are on their way. Those are sent again, so many times.
+// A key that changes while it is being sent is sent again, at most this many times.
 constexpr int kTries = 16;
 
 struct Migration {
@@ -28,51 +28,43 @@ struct Migration {
   int64_t timeout_ms = 0;
   bool copy = false;
   bool replace = false;
-  std::vector<std::string> login;  // AUTH and its arguments
+  std::vector<std::string> login;  // The AUTH command, or empty.
   std::vector<std::string> keys;
 };
 
-// Reads the options and appends the positions of the keys, for the handler, ACL and routing alike.
-// Returns the error text, or empty.
-std::string_view ParseMigrateOptions(Args args, Migration* migration, std::vector<int>* positions) {
-  std::string_view error;
-  for (size_t i = 6; i < args.size(); ++i) {
-    const size_t left = args.size() - i - 1;
-    if (EqualsIgnoreCase(args[i], "copy")) {
-      migration->copy = true;
-    } else if (EqualsIgnoreCase(args[i], "replace")) {
-      migration->replace = true;
-    } else if (EqualsIgnoreCase(args[i], "auth") && left >= 1) {
-      migration->login = {"AUTH", std::string(args[i + 1])};
-      i += 1;
-    } else if (EqualsIgnoreCase(args[i], "auth2") && left >= 2) {
-      migration->login = {"AUTH", std::string(args[i + 1]), std::string(args[i + 2])};
-      i += 2;
-    } else if (EqualsIgnoreCase(args[i], "keys")) {
-      if (args[3].empty()) {
-        for (++i; i < args.size(); ++i) positions->push_back(static_cast<int>(i));
-      } else if (error.empty()) {
-        error =
-            "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string";
+// Parses the options and appends the positions of the keys. Goes on after an error, because Redis
+// reports the keys of a malformed call too.
+void ParseMigrateOptions(ArgParser& parser, Args args, Migration* migration,
+                         std::vector<int>* positions) {
+  static constexpr Keyword<size_t> kLogins[] = {{"auth", 1}, {"auth2", 2}};
+  while (!parser.done()) {
+    if (const std::optional<size_t> values = parser.Eat(kLogins)) {
+      const Args credentials = parser.Take(*values);
+      migration->login = {"AUTH"};
+      migration->login.insert(migration->login.end(), credentials.begin(), credentials.end());
+    } else if (parser.Eat("keys")) {
+      parser.Require(
+          args[3].empty(),
+          "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string");
+      for (size_t i = parser.position(); i < args.size() && args[3].empty(); ++i) {
+        positions->push_back(static_cast<int>(i));
       }
-      return error;
-    } else {
-      error = kSyntaxError;  // Redis still reports the keys of such a call.
+      return;
+    } else if (!parser.EatFlag("copy", &migration->copy) &&
+               !parser.EatFlag("replace", &migration->replace)) {
+      parser.Reject();
     }
   }
   positions->push_back(3);
-  return error;
 }
 
-// Returns false after writing an error reply.
+// Returns false after replying with an error.
 bool ParseMigration(Context& ctx, Migration* migration) {
   constexpr int64_t kDefaultTimeoutMs = 1000;
   std::vector<int> positions;
-  const std::string_view error = ParseMigrateOptions(ctx.args, migration, &positions);
-  if (!error.empty()) {
-    ctx.reply.Error(error);
-    return false;
-  }
+  ArgParser parser(ctx.args, 6);
+  ParseMigrateOptions(parser, ctx.args, migration, &positions);
+  if (!parser.Check(ctx)) return false;
   for (const int i : positions) migration->keys.emplace_back(ctx.args[static_cast<size_t>(i)]);
   int64_t port = 0;
   if (!IntArg(ctx, ctx.args[5], &migration->timeout_ms) ||
@@ -86,8 +78,8 @@ bool ParseMigration(Context& ctx, Migration* migration) {
 
 struct DumpedKey {
   std::string key;
-  std::string ttl_ms;   // 0: none
-  std::string payload;  // empty: there is no such key
+  std::string ttl_ms;   // "0" if the key does not expire.
+  std::string payload;  // Empty if the key is missing.
 };
 
 std::vector<DumpedKey> DumpKeys(Context& ctx, const std::vector<std::string>& keys) {
@@ -110,7 +102,7 @@ std::vector<DumpedKey> DumpKeys(Context& ctx, const std::vector<std::string>& ke
   return dumped;
 }
 
-// Connects, logs in and selects the database. Null: the error is written.
+// Connects, logs in and selects the database. Returns null after replying with an error.
 std::unique_ptr<client::Client> Connect(Context& ctx, const Migration& migration) {
   client::ConnectOptions options;
   if (ctx.server->tls != nullptr) {
@@ -135,7 +127,7 @@ std::unique_ptr<client::Client> Connect(Context& ctx, const Migration& migration
   return std::move(*connected);
 }
 
-// Makes the key at the target what it is here. False: the error is written.
+// Stores or deletes the key at the target. Returns false after replying with an error.
 bool Send(Context& ctx, const DumpedKey& key, bool replace, client::Client& target) {
   std::vector<std::string> command = {"DEL", key.key};
   if (!key.payload.empty()) command = {"RESTORE", key.key, key.ttl_ms, key.payload};
@@ -147,8 +139,8 @@ bool Send(Context& ctx, const DumpedKey& key, bool replace, client::Client& targ
   return false;
 }
 
-// Deletes the key here, unless it has changed since the log index: `changed` says so. False: the error is
-// written.
+// Deletes the local key unless it has changed since the log index, which *changed reports. Returns
+// false after replying with an error.
 bool Remove(Context& ctx, const std::string& key, const std::string& since, bool* changed) {
   const std::string_view args[] = {"_migrated", key, since};
   const std::string reply = ctx.server->keyspace->Write(ctx.db.index(), args);
@@ -171,7 +163,8 @@ void Migrate(Context& ctx) {
     // The slot may have begun to leave this shard since the command was admitted.
     if (!keys.empty() && !ctx.keyspace.slots().serves(KeySlot(keys.front().key)))
       return ctx.reply.Error(kSlotMovingError);
-    // One that was sent before, and deleted here since, is deleted there as well.
+    // On a later try, a missing key was sent before and deleted since, so the target must delete it
+    // too.
     if (tries == 0) std::erase_if(keys, [](const DumpedKey& key) { return key.payload.empty(); });
     if (keys.empty()) return ctx.reply.Simple("NOKEY");
     if (target == nullptr) target = Connect(ctx, migration);
@@ -191,7 +184,8 @@ void Migrate(Context& ctx) {
 
 bool FindMigratedKeys(Args args, std::vector<int>* positions) {
   Migration unused;
-  ParseMigrateOptions(args, &unused, positions);  // The handler reports errors.
+  ArgParser parser(args, 6);
+  ParseMigrateOptions(parser, args, &unused, positions);  // The handler reports errors.
   return true;
 }
 

@@ -12,25 +12,27 @@
 
 namespace kiwi::commands {
 
-// _once receipt-key seconds resp-version fingerprint refusal [command [arg …]]
+// The logged form: _once receipt-key seconds resp-version fingerprint refusal [command [arg ...]]
 inline constexpr std::string_view kLoggedOnce = "_once";
 inline constexpr size_t kLoggedOnceArgs = 6;
 
 struct LoggedOnce {
   int resp_version = 2;
   std::string_view fingerprint;
-  // If this error is not empty, the record only looks for the receipt, and fails without one.
+  // If not empty, the record only looks for the receipt, and fails with this error if there is
+  // none.
   std::string_view refusal;
-  Args inner;  // This is the logged form of the inner call. It is empty with a refusal.
+  Args inner;  // The logged form of the inner call. Empty with a refusal.
 };
 
 // Returns the fingerprint of the inner call `args` as a client sent it.
 std::string OnceFingerprint(Args args, int resp_version);
 
-// Returns the logged form of the call of ONCE `args`. It points to the texts of both parameters.
+// Returns the logged form of the ONCE call `args`. The result points into both parameters.
 std::vector<std::string_view> LoggedOnceArgs(Args args, const LoggedOnce& logged);
 
-// Returns the logged call `logged` with this refusal in place of its inner call. It points to both parameters.
+// Returns the call `logged` with `refusal` in place of its inner call. The result points into both
+// parameters.
 std::vector<std::string_view> RefusedOnceArgs(Args logged, std::string_view refusal);
 
 // Returns true if the object is a receipt, which must not be evicted. The caller holds its stripe.

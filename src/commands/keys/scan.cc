@@ -1,4 +1,4 @@
-// Walks over a database: SCAN, KEYS, RANDOMKEY.
+// SCAN, KEYS and RANDOMKEY, and the parts that all scans share (core/scan_options.h).
 #include <algorithm>
 #include <memory>
 #include <string>
@@ -11,7 +11,6 @@
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/scan_options.h"
-#include "commands/core/short_calls.h"
 #include "commands/core/spec.h"
 #include "keyspace/key_cursor.h"
 
@@ -21,7 +20,7 @@ namespace {
 
 constexpr size_t kMaxStars = 1000;
 
-// Stars that something else follows; of neighbours only the last counts.
+// Counts the stars that something follows. Consecutive stars count once.
 bool TooManyStars(std::string_view glob) {
   if (glob.size() <= 2 * kMaxStars) return false;
   size_t stars = 0;
@@ -49,6 +48,35 @@ std::optional<keyspace::Type> TypeNamed(std::string_view name) {
   return std::nullopt;
 }
 
+void ParseScanOptions(ArgParser& parser, Scanned scanned, Budget* budget, ScanOptions* options) {
+  while (parser.More()) {
+    if (parser.Eat("count", 1)) {
+      const int64_t count = parser.Int();
+      parser.Require(count >= 1);
+      options->count = static_cast<size_t>(count);
+    } else if (parser.Eat("match", 1)) {
+      options->match = KeyPattern(parser.Next(), budget);
+    } else if (scanned == Scanned::kKeys && parser.Eat("type", 1)) {
+      const std::string_view name = UpToNul(parser.Next());
+      options->type = TypeNamed(name);
+      if (!options->type) parser.Fail("ERR unknown type name '" + std::string(name) + "'");
+    } else if (parser.EatFlag("novalues", &options->names_only)) {
+      parser.Require(scanned == Scanned::kHash, "ERR NOVALUES option can only be used in HSCAN");
+    } else if (parser.EatFlag("noscores", &options->names_only)) {
+      parser.Require(scanned == Scanned::kZset, "ERR NOSCORES option can only be used in ZSCAN");
+    } else {
+      parser.Reject();
+    }
+  }
+}
+
+bool AsksForFewKeys(Args args) {
+  ArgParser parser(args, 2);
+  ScanOptions options;
+  ParseScanOptions(parser, Scanned::kKeys, nullptr, &options);
+  return options.count <= kShortCount;
+}
+
 }  // namespace
 
 KeyPattern::KeyPattern(std::string_view glob, Budget* budget)
@@ -65,7 +93,7 @@ bool KeyPattern::Matches(std::string_view text) const {
       return true;
     case Kind::kNothing:
     case Kind::kLiteral:
-      // No reply shows how many texts a scan has passed over.
+      // Charged here, because the reply does not show how many texts a scan has passed over.
       Spend(budget_, {.work = kElementWork / 10 + CopyWork(std::min(text.size(), glob_.size()))});
       return kind_ == Kind::kLiteral && text == glob_;
     case Kind::kGlob:
@@ -86,35 +114,9 @@ bool ParseCursor(Context& ctx, std::string_view text, uint64_t* cursor) {
 }
 
 bool ParseScanOptions(Context& ctx, size_t first, Scanned scanned, ScanOptions* options) {
-  const auto fail = [&](std::string_view error) {
-    ctx.reply.Error(error);
-    return false;
-  };
-  for (size_t i = first; i < ctx.args.size(); ++i) {
-    const std::string_view option = ctx.args[i];
-    const bool has_value = i + 1 < ctx.args.size();
-    if (has_value && EqualsIgnoreCase(option, "count")) {
-      int64_t count = 0;
-      if (!IntArg(ctx, ctx.args[++i], &count)) return false;
-      if (count < 1) return fail(kSyntaxError);
-      options->count = static_cast<size_t>(count);
-    } else if (has_value && EqualsIgnoreCase(option, "match")) {
-      options->match = KeyPattern(ctx.args[++i], ctx.budget);
-    } else if (has_value && scanned == Scanned::kKeys && EqualsIgnoreCase(option, "type")) {
-      const std::string_view name = UpToNul(ctx.args[++i]);
-      options->type = TypeNamed(name);
-      if (!options->type) return fail("ERR unknown type name '" + std::string(name) + "'");
-    } else if (EqualsIgnoreCase(option, "novalues")) {
-      if (scanned != Scanned::kHash) return fail("ERR NOVALUES option can only be used in HSCAN");
-      options->names_only = true;
-    } else if (EqualsIgnoreCase(option, "noscores")) {
-      if (scanned != Scanned::kZset) return fail("ERR NOSCORES option can only be used in ZSCAN");
-      options->names_only = true;
-    } else {
-      return fail(kSyntaxError);
-    }
-  }
-  return true;
+  ArgParser parser(ctx.args, first);
+  ParseScanOptions(parser, scanned, ctx.budget, options);
+  return parser.Check(ctx);
 }
 
 void ScanReply::End(uint64_t cursor) {
@@ -149,7 +151,8 @@ bool IsOfType(const ScanOptions& options, const Object& object) {
   return !options.type || options.type == object.type();
 }
 
-// What many calls would answer, all at the first one's time.
+// Runs a large SCAN as a series of small ones that release the locks in between. All steps judge
+// expiry by the time of the call.
 void ScanInSteps(Keyspace& keyspace, int db_index, const AccessContext& access, ScanOptions options,
                  ReplyWriter& reply) {
   options.match.Forget();
@@ -186,7 +189,8 @@ void Scan(Context& ctx) {
   ScanKeys(ctx, options);
 }
 
-// The keys of one moment, a few under each hold of a stripe.
+// Replies with the matching keys of the cursor's snapshot. Returns false if the read must run
+// again.
 bool WriteKeys(KeyCursor& cursor, const KeyPattern& pattern, ReplyWriter& reply) {
   std::string& buffer = reply.buffer();
   const size_t begin = buffer.size();
@@ -248,7 +252,8 @@ bool WriteFirstKey(KeyCursor& cursor, ReplyWriter& reply) {
   return step != KeyCursor::Step::kOverflow;
 }
 
-// Draws; where nearly all keys are expired and wait to be removed, the first live one there is.
+// Draws a random key. If nearly all keys have expired and await removal, takes the first live one
+// instead.
 void Randomkey(Context& ctx) {
   Random random(ctx.seed);
   const Object* object = ctx.db.DrawKey(random);

@@ -1,5 +1,5 @@
-// SORT: the elements of a set, list or sorted set in an order of their own, or in that of other keys, which
-// a pattern names for each element.
+// SORT orders the elements of a list, set or sorted set, either by their own values or by those of
+// other keys. A pattern names the other key for each element.
 #include <algorithm>
 #include <cmath>
 #include <cstdlib>
@@ -14,10 +14,10 @@
 #include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
-#include "commands/core/large_reply.h"
+#include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
+#include "commands/types/collection.h"
 #include "commands/types/effects.h"
-#include "commands/types/member_table.h"
 #include "keyspace/types/hash_value.h"
 #include "keyspace/types/list_value.h"
 #include "keyspace/types/string_value.h"
@@ -38,8 +38,8 @@ using protocol::ReplyWriter;
 
 // --- the budget ---
 
-// Counts what the patterns of one call cost: their number, their lengths and the values that they
-// find all multiply with the number of elements. A few short lookups for each element are free.
+// Meters the patterns of one call. Their number, their lengths and the values that they find all
+// multiply with the number of elements. A few short lookups for each element are free.
 class PatternMeter {
  public:
   PatternMeter(const Budget& budget, size_t elements) : budget_(budget) {
@@ -61,8 +61,8 @@ class PatternMeter {
 
 // --- patterns ---
 
-// "weight_*" is the string under that key, with the element in the place of the star; "user_*->name" the
-// field of a hash.
+// A pattern of BY or GET. "weight_*" names the string at the key in which the element replaces the
+// star. "user_*->name" names a field of such a hash.
 class Pattern {
  public:
   explicit Pattern(std::string_view text) : text_(text), star_(text.find('*')) {
@@ -75,7 +75,7 @@ class Pattern {
 
   bool is_element() const { return text_ == "#"; }
   bool names_keys() const { return star_ != std::string_view::npos; }
-  std::string_view field() const { return field_; }  // empty: a string is wanted
+  std::string_view field() const { return field_; }  // Empty for a string.
   // Returns true if all keys that the pattern forms lie in the slot of `key`.
   bool SharesSlotWith(std::string_view key) const {
     const std::string_view fixed = text_.substr(0, text_.find_first_of("*?[\\"));
@@ -85,7 +85,7 @@ class Pattern {
     return (tagged || fixed.size() == text_.size()) && KeySlot(fixed) == KeySlot(key);
   }
 
-  // The string or hash; null if there is none.
+  // Returns the string or hash that the pattern names for the element, or null.
   const Object* Find(const Db& db, std::string_view element, PatternMeter& meter) {
     meter.Add({.work = kElementWork + 4 * CopyWork(text_.size() + field_.size() + element.size())});
     if (!names_keys() || meter.exceeded()) return nullptr;
@@ -113,15 +113,16 @@ class Pattern {
 // --- arguments ---
 
 struct SortArgs {
-  std::string_view error;  // empty: they make sense
+  std::string error;
+  std::string_view unnamed_keys_option;  // The first option that ACL must allow to read any key.
   bool descending = false;
   bool alphabetic = false;
   std::optional<Pattern> by;
-  bool unsorted = false;  // any BY names no keys
+  bool unsorted = false;  // Some BY pattern has no star.
   std::vector<Pattern> gets;
   int64_t offset = 0;
   int64_t count = -1;
-  int target = 0;  // position of the key to store under; 0: there is none
+  int target = 0;  // Position of the key to store the result in, or 0.
 
   bool reads_unnamed() const {
     return (by && by->names_keys()) ||
@@ -133,33 +134,37 @@ struct SortArgs {
 
 SortArgs ParseSortArgs(Args args, bool may_store) {
   SortArgs result;
-  for (size_t i = 2; i < args.size(); ++i) {
-    const size_t left = args.size() - i - 1;
-    if (EqualsIgnoreCase(args[i], "asc")) {
+  ArgParser parser(args, 2);
+  const auto note_unnamed_keys = [&](std::string_view option) {
+    if (result.unnamed_keys_option.empty()) result.unnamed_keys_option = option;
+  };
+  while (parser.More()) {
+    if (parser.Eat("asc")) {
       result.descending = false;
-    } else if (EqualsIgnoreCase(args[i], "desc")) {
-      result.descending = true;
-    } else if (EqualsIgnoreCase(args[i], "alpha")) {
-      result.alphabetic = true;
-    } else if (left >= 2 && EqualsIgnoreCase(args[i], "limit")) {
-      if (!ParseInt64(args[i + 1], &result.offset) || !ParseInt64(args[i + 2], &result.count)) {
-        result.error = kNotInteger;
-        return result;
-      }
-      i += 2;
-    } else if (left >= 1 && may_store && EqualsIgnoreCase(args[i], "store")) {
-      result.target = static_cast<int>(++i);
-    } else if (left >= 1 && EqualsIgnoreCase(args[i], "by")) {
-      result.by.emplace(args[++i]);
+    } else if (parser.Eat("limit", 2)) {
+      result.offset = parser.Int();
+      result.count = parser.Int();
+    } else if (may_store && parser.Eat("store", 1)) {
+      result.target = static_cast<int>(parser.position());
+      parser.Next();
+    } else if (parser.Eat("by", 1)) {
+      result.by.emplace(parser.Next());
       result.unsorted = result.unsorted || !result.by->names_keys();
-    } else if (left >= 1 && EqualsIgnoreCase(args[i], "get")) {
-      result.gets.emplace_back(args[++i]);
+      if (result.by->names_keys()) note_unnamed_keys("BY");
+    } else if (parser.Eat("get", 1)) {
+      result.gets.emplace_back(parser.Next());
+      note_unnamed_keys("GET");
     } else {
-      result.error = kSyntaxError;
-      return result;
+      parser.Require(parser.EatFlag("desc", &result.descending) ||
+                     parser.EatFlag("alpha", &result.alphabetic));
     }
   }
+  result.error = parser.error();
   return result;
+}
+
+std::string_view UnnamedKeysOption(Args args) {
+  return ParseSortArgs(args, /*may_store=*/true).unnamed_keys_option;
 }
 
 std::string_view SortInClusterMode(Args args) {
@@ -185,14 +190,14 @@ bool HasElements(const Object& object) {
 
 // --- sorting ---
 
-// An element and what it is sorted by.
+// An element with its sort key.
 struct Item {
   std::string element;
   double number = 0;
-  std::optional<std::string> text = {};  // of another key; what has none comes first
+  std::optional<std::string> text = {};  // From another key. Items without one come first.
 };
 
-// Equal ones are in the order of their bytes, so that the result is the same everywhere.
+// Breaks ties by the element's bytes, so that all nodes get the same order.
 bool IsBefore(const Item& a, const Item& b) {
   if (a.number != b.number) return a.number < b.number;
   if (a.text != b.text) return a.text < b.text;
@@ -221,7 +226,7 @@ class Sorter {
   }
 
   const SortArgs& args() const { return args_; }
-  // Which elements must be added.
+  // Returns the range of elements that the caller must pass to Add.
   const ElementRange& source() const { return source_; }
 
   // `db` and `meter` are needed only if BY reads the weights from other keys.
@@ -244,7 +249,8 @@ class Sorter {
     }
   }
 
-  // Returns what is wanted, in order. False: a number is none, and the error is written.
+  // Sorts, and returns the items within LIMIT. Returns false after replying with an error if a sort
+  // key is not a number.
   bool Finish(ReplyWriter& reply, std::span<const Item>* result) {
     if (failed_) {
       reply.Error("ERR One or more scores can't be converted into double");
@@ -269,8 +275,8 @@ class Sorter {
 
  private:
   SortArgs args_;
-  bool sorts_;           // else the elements keep the order in which they are added
-  ElementRange wanted_;  // of the result
+  bool sorts_;           // If false, the elements keep the order of Add.
+  ElementRange wanted_;  // The part of the result that LIMIT selects.
   ElementRange source_;
   bool failed_ = false;
   std::vector<Item> items_;
@@ -322,7 +328,7 @@ bool VisitValues(const Db& db, std::string_view element, std::span<Pattern> gets
   return true;
 }
 
-// Puts the result as a list in the place of whatever is under the key.
+// Replaces the key by a list of the results.
 void StoreSorted(Context& ctx, std::string_view key, std::span<const Item> items,
                  std::vector<Pattern> gets, PatternMeter& meter) {
   std::vector<std::string> values;
@@ -344,8 +350,8 @@ void StoreSorted(Context& ctx, std::string_view key, std::span<const Item> items
   ctx.reply.Integer(static_cast<int64_t>(values.size()));
 }
 
-// Sorts behind the locks what needs no other key.
-void LeaveSort(Context& ctx, const Object& object, Sorter sorter) {
+// Defers a sort that needs no other key until the locks are released.
+void DeferSort(Context& ctx, const Object& object, Sorter sorter) {
   if (!ctx.deferred->Accepts()) return;
   ElementCursor held = HoldElements(ctx.keyspace, object, sorter.source());
   ctx.deferred->Add(
@@ -384,7 +390,7 @@ void Sort(Context& ctx) {
   const ElementRange source = sorter.source();
   if (ctx.deferred != nullptr && source.end - source.begin > kMaxStepsAtOnce &&
       sorter.args().may_defer()) {
-    return LeaveSort(ctx, *object, std::move(sorter));
+    return DeferSort(ctx, *object, std::move(sorter));
   }
   PatternMeter meter(BudgetWith(ctx, {}), source.end - source.begin);
   WalkElements(*object, source).for_each([&](const Element& element) {
@@ -440,7 +446,10 @@ constexpr std::string_view kCost =
 
 constexpr CommandSpec kSortCommands[] = {
     Spec("sort", Sort<true>, -2, kWrite | kDenyOom | kMovableKeys | kWritesIfStored,
-         {.keys = {1, 1, 1}, .key_specs = kSortKeys, .find_keys = FindSortKeys},
+         {.keys = {1, 1, 1},
+          .key_specs = kSortKeys,
+          .find_keys = FindSortKeys,
+          .unnamed_keys_option = UnnamedKeysOption},
          {"key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC | DESC] [ALPHA] [STORE "
           "destination]",
           "1.0.0", kCost,
@@ -453,7 +462,8 @@ constexpr CommandSpec kSortCommands[] = {
     Spec("sort_ro", Sort<false>, -2, kReadOnly | kMovableKeys,
          {.keys = {1, 1, 1},
           .key_specs = std::span(kSortKeys).first(2),
-          .find_keys = FindSortRoKeys},
+          .find_keys = FindSortRoKeys,
+          .unnamed_keys_option = UnnamedKeysOption},
          {"key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC | DESC] [ALPHA]", "7.0.0",
           kCost, "Sorts the elements of a list, set or sorted set."},
          {.categories = kCategories, .cluster_mode_error = SortInClusterMode}),

@@ -24,10 +24,10 @@ void AddPiece(Context& ctx) {
 
 void DropUpload(Context& ctx) { ctx.reply.Integer(ctx.keyspace.uploads().Drop(ctx.args[1])); }
 
-// The parts of _with-uploads.
+// The parsed arguments of _with-uploads.
 struct UploadedCall {
   size_t uploads = 0;
-  Args args;  // of the command
+  Args args;  // Of the inner command.
   const Command* command = nullptr;
 
   static constexpr size_t kFirst = 2;

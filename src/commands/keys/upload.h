@@ -1,5 +1,6 @@
-// Writes whose large arguments come through the log ahead of them, in pieces (keyspace/uploads.h). Between two
-// pieces other writes have their turn, and no node has to hold a large entry. docs/formats.md has the commands.
+// Internal commands that send the large arguments of a write through the log ahead of it, in pieces
+// (keyspace/uploads.h). Other writes run between two pieces, and no node has to hold a large entry.
+// docs/formats.md describes the commands.
 #pragma once
 
 #include <string_view>
@@ -10,7 +11,7 @@ namespace kiwi::commands {
 
 inline constexpr std::string_view kUploadCommand = "_upload";           // id size offset bytes
 inline constexpr std::string_view kDropUploadCommand = "_upload-drop";  // id
-// number (place id)... command; the arguments at the places are empty.
+// count (position id)... command. The command's arguments at these positions are empty.
 inline constexpr std::string_view kWithUploadsCommand = "_with-uploads";
 
 inline constexpr std::string_view kUploadLostError =

@@ -1,4 +1,4 @@
-// FUNCTION: libraries of functions, which FCALL calls.
+// FUNCTION manages the libraries of functions that FCALL calls.
 #include "commands/scripting/function.h"
 
 #include <algorithm>
@@ -120,8 +120,8 @@ class LibrarySet {
     libraries_.emplace(name, std::move(library));
   }
 
-  std::map<std::string_view, LibraryRef> libraries_;  // The names lie in the libraries.
-  std::set<std::string> functions_;                   // The names are in lower case.
+  std::map<std::string_view, LibraryRef> libraries_;  // The keys point into the libraries.
+  std::set<std::string> functions_;                   // Names in lower case.
 };
 
 // Cluster clients send each change to every shard, and expect all of them to succeed. The shards share their
@@ -134,12 +134,11 @@ bool IsNameTaken(const Context& ctx, const LibraryRef& present, std::string_view
 }
 
 void FunctionLoad(Context& ctx) {
+  ArgParser parser(ctx.args.first(ctx.args.size() - 1), 2);
   bool replace = false;
-  for (const std::string_view option : ctx.args.subspan(2, ctx.args.size() - 3)) {
-    if (!EqualsIgnoreCase(option, "replace")) {
-      return ctx.reply.Error("ERR Unknown option given: " + std::string(UpToNul(option)));
-    }
-    replace = true;
+  while (parser.Eat("replace")) replace = true;
+  if (!parser.done()) {
+    return ctx.reply.Error("ERR Unknown option given: " + std::string(UpToNul(parser.Peek())));
   }
   const std::string_view text = ctx.args.back();
   std::string name;
@@ -165,7 +164,8 @@ void FunctionLoad(Context& ctx) {
   ctx.reply.Bulk(name);
 }
 
-// Remembers the names of the last libraries that were deleted. Returns true if `name` is one of them.
+// Remembers the most recently deleted libraries. Returns true if `name` has just been `removed`, or
+// is one of them.
 bool TrackDeletion(keyspace::Records& records, std::string_view name, bool removed) {
   constexpr std::string_view kRecord = "shard:deleted-libraries";
   constexpr size_t kNamesMax = 256;
@@ -187,8 +187,7 @@ void Delete(Context& ctx) {
 
 void FunctionFlush(Context& ctx) {
   if (ctx.args.size() > 3) return ReplySubcommandError(ctx, "FUNCTION");
-  if (ctx.args.size() == 3 && !EqualsIgnoreCase(ctx.args[2], "async") &&
-      !EqualsIgnoreCase(ctx.args[2], "sync")) {
+  if (!IsFlushMode(ctx.args, 2)) {
     return ctx.reply.Error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
   }
   ctx.keyspace.scripts().SetLibraries({});
@@ -234,10 +233,10 @@ bool ReadLibraries(Context& ctx, std::string_view body, std::vector<LibraryRef>*
 
 void Restore(Context& ctx) {
   if (ctx.args.size() > 4) return ReplySubcommandError(ctx, "FUNCTION");
-  const std::string_view policy = ctx.args.size() == 4 ? ctx.args[3] : "append";
-  const bool flush = EqualsIgnoreCase(policy, "flush");
-  const bool replace = EqualsIgnoreCase(policy, "replace");
-  if (!flush && !replace && !EqualsIgnoreCase(policy, "append")) {
+  ArgParser parser(ctx.args, 3);
+  const bool flush = parser.Eat("flush");
+  const bool replace = parser.Eat("replace");
+  if (!parser.done() && !parser.Eat("append")) {
     return ctx.reply.Error(
         "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.");
   }
@@ -276,7 +275,7 @@ void ChangeFunctions(Context& ctx) {
   ctx.reply.buffer() += ctx.server->keyspace->Write(0, args);
 }
 
-// --- what there is, and what runs ---
+// --- LIST, STATS and KILL ---
 
 void WriteLibrary(const StoredLibrary& library, bool with_code, protocol::ReplyWriter& reply) {
   reply.Map(with_code ? 4 : 3);
@@ -306,18 +305,16 @@ void List(Context& ctx) {
   bool with_code = false;
   bool named = false;
   std::string_view pattern = "*";
-  for (size_t i = 2; i < ctx.args.size(); ++i) {
-    if (!with_code && EqualsIgnoreCase(ctx.args[i], "withcode")) {
-      with_code = true;
-      continue;
+  ArgParser parser(ctx.args, 2);
+  while (parser.More()) {
+    if (!named && parser.EatFlag("libraryname", &named)) {
+      parser.Require(!parser.done(), "ERR library name argument was not given");
+      pattern = parser.Next();
+    } else if (with_code || !parser.EatFlag("withcode", &with_code)) {
+      parser.Reject("ERR Unknown argument " + std::string(UpToNul(parser.Peek())));
     }
-    if (named || !EqualsIgnoreCase(ctx.args[i], "libraryname")) {
-      return ctx.reply.Error("ERR Unknown argument " + std::string(UpToNul(ctx.args[i])));
-    }
-    if (i + 1 == ctx.args.size()) return ctx.reply.Error("ERR library name argument was not given");
-    named = true;
-    pattern = ctx.args[++i];
   }
+  if (!parser.Check(ctx)) return;
   std::vector<LibraryRef> libraries = ctx.keyspace.scripts().Libraries();
   std::erase_if(libraries,
                 [&](const LibraryRef& library) { return !GlobMatch(pattern, library->name); });
@@ -372,7 +369,7 @@ constexpr CommandSpec kFunctionSubcommands[] = {
          {"[ASYNC | SYNC]", "7.0.0", kPerFunction, "Removes all libraries of functions."},
          {.tips = kToAllShards, .effect = effects::Functions}),
     Help("7.0.0"),
-    // All workers may be busy with functions.
+    // kCheap, because functions may occupy all workers.
     Spec("kill", FunctionKill, 2, kNoScript | kAllowBusy | kCheap, kNoKeys,
          {"", "7.0.0", "O(1)", "Ends the function that runs."},
          {.tips = "request_policy:all_shards response_policy:one_succeeded"}),

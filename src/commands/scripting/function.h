@@ -11,18 +11,20 @@
 
 namespace kiwi::commands {
 
-// <subcommand> [arg …]: runs a write of FUNCTION as a change of the shared state (shard/log/shared_state.h).
+// Takes `subcommand [arg ...]`, and runs this write of FUNCTION as a change of the state that
+// shards share (shard/log/shared_state.h).
 inline constexpr std::string_view kFunctionCommand = "_function";
 void ChangeFunctions(Context& ctx);
 
-// Returns true for FUNCTION LOAD, DELETE, FLUSH and RESTORE. In a sharded cluster, their handlers must run on
-// the client's node like that of ACL SETUSER, with a session and on a thread that may block.
+// Returns true for FUNCTION LOAD, DELETE, FLUSH and RESTORE. In a sharded cluster, their handlers
+// run on the client's node, with a session and on a thread that may block.
 inline bool ChangesFunctions(const Command& command) {
   return command.spec->group == Group::kScripting && command.parent != nullptr &&
          command.Is(kWrite) && !command.Is(kLogged);
 }
 
-// Returns the libraries with these texts. It reuses those that `present` has. Only the applier calls this.
+// Compiles the libraries with these texts, reusing those in `present`. Only the applier may call
+// this.
 Result<std::vector<keyspace::LibraryRef>> CompileLibraries(const keyspace::ScriptStore& present,
                                                            const std::vector<std::string>& texts);
 

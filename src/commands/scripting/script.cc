@@ -1,4 +1,4 @@
-// SCRIPT: the scripts that are stored, and the one that runs.
+// SCRIPT manages stored scripts and stops a running one.
 #include <string>
 
 #include "base/hash.h"
@@ -47,10 +47,9 @@ void ScriptShow(Context& ctx) {
 }
 
 void ScriptFlush(Context& ctx) {
-  const bool ok =
-      ctx.args.size() == 2 || (ctx.args.size() == 3 && (EqualsIgnoreCase(ctx.args[2], "async") ||
-                                                        EqualsIgnoreCase(ctx.args[2], "sync")));
-  if (!ok) return ctx.reply.Error("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
+  if (!IsFlushMode(ctx.args, 2)) {
+    return ctx.reply.Error("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
+  }
   ctx.keyspace.scripts().Flush();
   ctx.reply.Ok();
 }
@@ -60,19 +59,19 @@ void ScriptKill(Context& ctx) {
   error.empty() ? ctx.reply.Ok() : ctx.reply.Error(error);
 }
 
-// Scripts run on all nodes and begin anew when they write, so there is none to step through.
+// A script runs on all nodes and restarts at its first write, so there is no single run to step
+// through.
 void Debug(Context& ctx) {
   if (ctx.args.size() > 4) return ReplySubcommandError(ctx, "SCRIPT");
   if (ctx.args.size() == 4 && !EqualsIgnoreCase(ctx.args[3], "lua")) {
     return ctx.reply.Error("ERR No scripting engine found with name '" +
                            std::string(UpToNul(ctx.args[3])) + "' to enable debug");
   }
-  const std::string_view mode = ctx.args[2];
-  if (EqualsIgnoreCase(mode, "no")) return ctx.reply.Ok();
-  if (EqualsIgnoreCase(mode, "yes") || EqualsIgnoreCase(mode, "sync")) {
-    return ctx.reply.Error("ERR Kiwi has no debugger for scripts; use redis.log");
-  }
-  ctx.reply.Error("ERR Use SCRIPT DEBUG YES/SYNC/NO");
+  static constexpr Keyword<bool> kModes[] = {{"no", false}, {"yes", true}, {"sync", true}};
+  ArgParser parser(ctx.args, 2);
+  const bool enables = parser.Choose(kModes, "ERR Use SCRIPT DEBUG YES/SYNC/NO");
+  parser.Require(!enables, "ERR Kiwi has no debugger for scripts; use redis.log");
+  if (parser.Check(ctx)) ctx.reply.Ok();
 }
 
 constexpr CommandSpec kScriptSubcommands[] = {
@@ -87,7 +86,7 @@ constexpr CommandSpec kScriptSubcommands[] = {
           "Removes all stored scripts."},
          {.tips = kTipsForAllNodes}),
     Help("5.0.0"),
-    // all workers may be busy with scripts
+    // kCheap, because scripts may occupy all workers.
     Spec("kill", ScriptKill, 2, kNoScript | kAllowBusy | kCheap, kNoKeys,
          {"", "2.6.0", "O(1)", "Ends the script that runs."},
          {.tips = "request_policy:all_shards response_policy:one_succeeded"}),

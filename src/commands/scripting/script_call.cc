@@ -24,8 +24,8 @@ using keyspace::ScriptStore;
 
 constexpr size_t kShaBytes = 40;
 
-// Tells how a call names its program in the log. EVAL always brings its text, so that it still runs if a
-// SCRIPT FLUSH comes before it in the log.
+// Says how a logged call names its program. EVAL always carries its text, so that it still runs if
+// a SCRIPT FLUSH precedes it in the log.
 enum LoggedKind : uint8_t {
   kByText = 't',        // All nodes store the script if its text comes again soon.
   kByStoredText = 'T',  // All nodes store the script.
@@ -44,7 +44,7 @@ enum LoggedFlag : uint8_t {
 struct LoggedName {
   uint8_t kind = kByText;
   ScriptAdmission admission;
-  std::optional<std::string_view> user;  // It is absent if the user may do everything.
+  std::optional<std::string_view> user;  // Absent for an unrestricted user.
   std::string_view body;
 };
 
@@ -93,16 +93,17 @@ bool ParseLoggedName(std::string_view in, LoggedName* name) {
 
 enum class Kind : uint8_t { kText, kSha, kFunction };
 
-Kind KindOf(std::string_view command) {
-  if (command[0] == 'f' || command[0] == 'F') return Kind::kFunction;
-  constexpr std::string_view kEvalSha = "evalsha";
-  return EqualsIgnoreCase(command.substr(0, kEvalSha.size()), kEvalSha) ? Kind::kSha : Kind::kText;
-}
+struct CallForm {
+  Kind kind = Kind::kText;
+  bool read_only = false;
+};
 
-bool IsReadOnlyCommand(std::string_view command) {
-  constexpr std::string_view kSuffix = "_ro";
-  return command.size() > kSuffix.size() &&
-         EqualsIgnoreCase(command.substr(command.size() - kSuffix.size()), kSuffix);
+CallForm FormOf(std::string_view command) {
+  static constexpr Keyword<CallForm> kForms[] = {
+      {"evalsha", {Kind::kSha}},        {"eval", {Kind::kText}},
+      {"fcall", {Kind::kFunction}},     {"evalsha_ro", {Kind::kSha, true}},
+      {"eval_ro", {Kind::kText, true}}, {"fcall_ro", {Kind::kFunction, true}}};
+  return FindKeyword(command, kForms).value_or(CallForm());
 }
 
 ScriptTarget Target(keyspace::ScriptRef script, bool replicated) {
@@ -164,7 +165,7 @@ ScriptTarget LoggedTarget(const LoggedName& name, ScriptStore& scripts) {
   }
 }
 
-// Reads the number of keys. False: *error says why.
+// Parses numkeys. Returns false and sets *error if it is invalid.
 bool CountKeys(Args args, bool function, size_t* count, std::string_view* error) {
   int64_t number = 0;
   if (!ParseInt64(args[2], &number)) {
@@ -211,7 +212,8 @@ class GrowthMeter {
   uint64_t expected_bytes_ = 0;
 };
 
-// Adds to the checksum whether an applied script was stopped or has failed. Its reply starts at `reply_begin`.
+// Adds to the checksum whether an applied script was stopped or failed. Its reply starts at
+// `reply_begin`.
 void NoteScriptEnd(const Context& ctx, script::Stop stop, size_t reply_begin) {
   const bool failed = std::string_view(ctx.reply.buffer()).substr(reply_begin).starts_with('-');
   ctx.keyspace.checksum().AddScriptEnd(ctx.db.access().log_index,
@@ -266,21 +268,20 @@ void RunScript(Context& ctx) {
   }
   const ScriptTarget& target = ctx.script != nullptr ? ctx.script->target : own;
   const bool function = target.script == nullptr && target.program != nullptr;
+  const CallForm form = logged ? CallForm() : FormOf(ctx.args[0]);
   size_t key_count = 0;
   std::string_view count_error;
   const bool counted =
-      CountKeys(ctx.args, function || (!logged && KindOf(ctx.args[0]) == Kind::kFunction),
-                &key_count, &count_error);
-  // Redis looks for a function first, and for a script last.
+      CountKeys(ctx.args, function || form.kind == Kind::kFunction, &key_count, &count_error);
+  // Redis reports an unknown function before a wrong numkeys, but an unknown script after it.
   if (!counted && (target.program != nullptr || target.error == kUnknownScript)) {
     return ctx.reply.Error(count_error);
   }
   if (target.program == nullptr) return ctx.reply.Error(target.error);
 
-  const bool read_only_command = !logged && IsReadOnlyCommand(ctx.args[0]);
   const bool declared = (target.flags & script::kUndeclared) == 0;
   const bool no_writes = (target.flags & script::kNoWrites) != 0;
-  if (read_only_command && declared && !no_writes) {
+  if (form.read_only && declared && !no_writes) {
     return ctx.reply.Error("ERR Can not execute a script with write flag using *_ro command.");
   }
   script::WatchedCall watched(target.name, ctx.args, function, /*killable=*/!applied);
@@ -293,7 +294,7 @@ void RunScript(Context& ctx) {
       ctx.session != nullptr ? &ctx.session->user() : logged_user.get();
   ScriptHost host(ctx, target,
                   {.may_write = applied,
-                   .read_only = read_only_command || no_writes,
+                   .read_only = form.read_only || no_writes,
                    .admission = ctx.script != nullptr ? ctx.script->admission : name.admission,
                    .keys = ctx.args.subspan(3, key_count),
                    .user = user == nullptr || user->permissions.unrestricted() ? nullptr : user,
@@ -321,7 +322,7 @@ constexpr KeySpec kReadKeys[] = {
     {.flags = kReadUse, .begin = 2, .last = -1, .notes = kReadKeysNote, .numbered = true}};
 constexpr KeySpec kShaReadKeys[] = {{.flags = kReadUse, .begin = 2, .last = -1, .numbered = true}};
 
-// kCheap: a net loop may begin it, with a small budget.
+// kCheap lets a net loop start the call, with a small budget.
 constexpr uint32_t kFlags = kNoScript | kStale | kSkipMonitor | kNoMandatoryKeys | kMovableKeys |
                             kScript | kAllStripes | kCheap;
 
@@ -365,7 +366,7 @@ constexpr CommandSpec kEvalCommands[] = {
 }  // namespace
 
 ScriptTarget FindScript(Args args, ScriptStore& scripts) {
-  switch (KindOf(args[0])) {
+  switch (FormOf(args[0]).kind) {
     case Kind::kText:
       return TextTarget(args[1], scripts);
     case Kind::kSha:
@@ -395,7 +396,7 @@ std::string LoggedScriptName(Args args, const ScriptTarget& target, const acl::A
                              const ScriptAdmission& admission) {
   LoggedName name{.admission = admission, .body = args[1]};
   name.user = LoggedUser(user);
-  switch (KindOf(args[0])) {
+  switch (FormOf(args[0]).kind) {
     case Kind::kFunction:
       name.kind = kByFunction;
       break;

@@ -1,7 +1,8 @@
-// Calls of scripts and functions (EVAL, EVALSHA, FCALL and their like).
+// EVAL, EVALSHA, FCALL and their read-only variants.
 //
-// A call runs as a read first. When it comes to a command that writes, that run is given up, and the call
-// goes to the log; then every node runs it, alike. In the log it has a form of its own, kLoggedScript.
+// A call first runs as a read on the node that received it. If it reaches a command that writes,
+// that run is abandoned and the call goes into the log as kLoggedScript. Every node then runs it
+// from the start, with the same result.
 #pragma once
 
 #include <cstdint>
@@ -18,42 +19,43 @@ namespace kiwi::commands {
 
 inline constexpr std::string_view kUnknownScript = "NOSCRIPT No matching script.";
 
-// A call that does no more than this is quick enough for a net loop; about a quarter of a millisecond.
+// The most work that a call may do on a net loop, about a quarter of a millisecond.
 inline constexpr int64_t kQuickScriptWork = 50'000;
 
-// _script <kind, admission, and name or text> numkeys key … arg …
+// The logged form: _script logged-name numkeys key... arg... (see LoggedScriptName).
 inline constexpr std::string_view kLoggedScript = "_script";
 
-// What a call runs.
+// The script or function that a call runs.
 struct ScriptTarget {
-  std::shared_ptr<const keyspace::StoredProgram> program;  // null: see error
-  keyspace::ScriptRef script;                              // null for functions
-  std::string_view name;  // of the function, or the script's SHA-1; lives as long as the program
-  uint32_t flags = 0;     // script::ScriptFlag
+  std::shared_ptr<const keyspace::StoredProgram> program;  // Null if `error` is set.
+  keyspace::ScriptRef script;                              // Null for a function.
+  std::string_view
+      name;            // The function's name or the script's SHA-1. Lives as long as the program.
+  uint32_t flags = 0;  // script::ScriptFlag
   bool replicated = false;
   std::string error;
 };
 ScriptTarget FindScript(Args args, keyspace::ScriptStore& scripts);
 
-// Holds the decisions of admission that the commands of a script must obey. They depend on one node and one
-// moment, so the log carries them to the other nodes.
+// The decisions of admission that the commands of a script must obey. They depend on one node at
+// one moment, so the log carries them to the other nodes.
 struct ScriptAdmission {
   bool out_of_memory = false;    // Commands that may add memory fail until the script has written.
   bool cluster_mode = false;     // The rules of cluster_mode.h apply.
   bool allow_all = false;        // DEBUG SET-DISABLE-DENY-SCRIPTS has lifted the flag noscript.
   std::string_view write_error;  // Writes fail with this error, unless it is empty.
-  std::string_view receivers;    // This is the result of ReceiverCounts::Encode.
-  uint64_t barrier = 0;  // This is the result of PubsubView::Barrier, if the script may publish.
-  std::string_view renames;  // This is the result of Renames::Encode.
+  std::string_view receivers;    // From ReceiverCounts::Encode.
+  uint64_t barrier = 0;          // From PubsubView::Barrier, if the script may publish.
+  std::string_view renames;      // From Renames::Encode.
 };
 
-// How the batch runner wants a call to run as a read, and what came of it.
+// The conditions under which a call runs as a read, and the outcome of that run.
 struct ScriptRun {
   enum class End : uint8_t {
     kAnswered,
-    kWrites,     // it must go to the log
-    kOtherKeys,  // it uses keys whose stripes are not held
-    kSlow,       // it needs more than the budget
+    kWrites,     // The call must go into the log.
+    kOtherKeys,  // The call uses keys whose stripes are not held.
+    kSlow,       // The call needs more than `budget`.
   };
 
   const ScriptTarget& target;
@@ -63,7 +65,7 @@ struct ScriptRun {
   End end = End::kAnswered;
 };
 
-// The stripes of the keys that the call names.
+// Returns the stripes of the keys that the call declares.
 keyspace::StripeSet NamedStripes(Args args);
 
 // Returns the keys and arguments that the script sees.
@@ -72,8 +74,8 @@ inline Args ScriptInputs(Args args) { return args.subspan(3); }
 // Returns true if the text of the script, or one of its inputs, names PUBLISH or SPUBLISH.
 bool MayPublish(Args args, const ScriptTarget& target);
 
-// The second argument of the form in the log; the first is kLoggedScript, and the others stay.
-// It names the user, if that one may not do everything.
+// Returns the second argument of the logged form. It encodes the program, the admission, and the
+// user if that user is restricted.
 std::string LoggedScriptName(Args args, const ScriptTarget& target, const acl::AclUser& user,
                              const ScriptAdmission& admission);
 
@@ -89,7 +91,7 @@ std::string_view LoggedProgram(std::string_view logged_name);
 // Returns the SHA-1 or the function's name, however the call has named its program.
 std::string LoggedProgramName(std::string_view logged_name);
 
-// Returns all arguments of the form in the log. They point into `args` and `logged_name`.
+// Returns all arguments of the logged form. They point into `args` and `logged_name`.
 std::vector<std::string_view> LoggedScriptArgs(Args args, std::string_view logged_name);
 
 }  // namespace kiwi::commands

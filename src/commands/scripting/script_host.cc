@@ -6,6 +6,7 @@
 #include <thread>
 
 #include "base/clock.h"
+#include "base/coding.h"
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/numbers.h"
@@ -28,7 +29,8 @@ std::atomic<ScriptHost::Observer> g_observer{nullptr};
 constexpr std::string_view kNonLocalKey =
     "ERR Script attempted to access a non local key in a cluster node";
 
-// Commands on no key that are alike on all nodes; a script that is applied may call no others.
+// Keyless commands that give the same reply on all nodes. An applied script may call no other
+// keyless command.
 constexpr std::string_view kAlike[] = {"ping",
                                        "echo",
                                        "time",
@@ -38,7 +40,7 @@ constexpr std::string_view kAlike[] = {"ping",
                                        "cluster|keyslot",
                                        "cluster|countkeysinslot",
                                        "cluster|getkeysinslot"};
-// Reads whose answers differ between nodes.
+// Reads whose replies differ between nodes.
 constexpr std::string_view kDifferent[] = {"object|idletime", "object|freq", "memory|usage"};
 
 template <size_t kCount>
@@ -46,12 +48,13 @@ bool IsOneOf(const Command& command, const std::string_view (&names)[kCount]) {
   return std::find(std::begin(names), std::end(names), command.full_name) != std::end(names);
 }
 
-// What every node has to do alike, so that the call must go to the log.
+// Returns true if every node must run the command, so that the script has to go through the log.
 bool MustBeLogged(const Command& command) {
   return command.Is(kWrite) || command.Is(Special::kPublish);
 }
 
-// Redis's suite lets time pass in a script that writes. What is applied has no server to ask.
+// Valkey's test suite calls DEBUG SLEEP in a script that writes. An applied script has no server to
+// run DEBUG, so the host sleeps itself.
 bool SleepsForTest(const Command& command, Args args) {
   return command.full_name == "debug" && args.size() == 3 && EqualsIgnoreCase(args[1], "sleep");
 }
@@ -62,7 +65,7 @@ void SleepForTest(Args args, protocol::ReplyWriter& reply) {
   reply.Ok();
 }
 
-// As QueuedCommands::Stripes: server commands may look at the whole keyspace.
+// Server commands may look at the whole keyspace, as in QueuedCommands::Stripes.
 keyspace::StripeSet StripesOf(const Command& command, Args args) {
   keyspace::StripeSet stripes = CommandTable::Stripes(command, args);
   if (!command.Is(kWrite | kReadOnly | kFast)) stripes.AddAll();
@@ -279,6 +282,49 @@ void ScriptHost::WriteLog() {
     }
   }
   log_.clear();
+}
+
+// --- ReceiverCounts ---
+
+namespace {
+
+// Longer arguments are assumed to be values, which are not worth matching against every pattern.
+constexpr size_t kChannelBytesMax = 1024;
+constexpr SubscriptionKind kPublishedKinds[] = {SubscriptionKind::kChannel,
+                                                SubscriptionKind::kShardChannel};
+// The first byte of the counts, so that they are never empty while anybody subscribes.
+constexpr char kAnySubscribers = '+';
+
+}  // namespace
+
+std::string ReceiverCounts::Encode(const PubsubView& pubsub, Args channels) {
+  if (!pubsub.AnySubscribers()) return {};
+  std::string encoded(1, kAnySubscribers);
+  for (const std::string_view channel : channels) {
+    if (channel.size() > kChannelBytesMax) continue;
+    for (const SubscriptionKind kind : kPublishedKinds)
+      PutVarint(&encoded, pubsub.Receivers(kind, channel));
+  }
+  return encoded;
+}
+
+uint64_t ReceiverCounts::Find(SubscriptionKind kind, std::string_view channel) {
+  if (encoded_.empty()) return 0;
+  if (!std::exchange(decoded_, true)) Decode();
+  const auto found = counts_.find({kind, channel});
+  return found == counts_.end() ? 1 : found->second;
+}
+
+void ReceiverCounts::Decode() {
+  std::string_view in = encoded_.substr(1);
+  for (const std::string_view channel : channels_) {
+    if (channel.size() > kChannelBytesMax) continue;
+    for (const SubscriptionKind kind : kPublishedKinds) {
+      uint64_t count = 0;
+      if (!GetVarint(&in, &count)) return;
+      counts_.insert({{kind, channel}, count});
+    }
+  }
 }
 
 }  // namespace kiwi::commands

@@ -1,9 +1,12 @@
-// Runs the commands of a script: on the keyspace of its call, at its moment.
+// Checks and runs the commands that a script calls, on the keyspace and at the time of the script's
+// call.
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <utility>
 #include <vector>
 
@@ -11,14 +14,43 @@
 #include "commands/core/budget.h"
 #include "commands/core/cluster_mode.h"
 #include "commands/core/command.h"
-#include "commands/scripting/receiver_counts.h"
+#include "commands/core/pubsub_view.h"
 #include "commands/scripting/script_call.h"
 #include "script/host.h"
 #include "script/watch.h"
 
 namespace kiwi::commands {
 
-// A command that a script has called, or was refused to.
+// The replies of PUBLISH in a script. Subscribers differ between nodes, but a script must behave
+// the same on all of them. So the proposer counts the receivers, and the log record carries the
+// counts.
+//
+// Lives for one call of a script. Not thread-safe.
+class ReceiverCounts {
+ public:
+  // Returns the counts for the log. `channels` are the keys and arguments of the call, any of which
+  // may name a channel. The result is empty if nobody subscribes to anything.
+  static std::string Encode(const PubsubView& pubsub, Args channels);
+
+  // `encoded` is the result of Encode for `channels`, or for no channels. Both must outlive the
+  // object.
+  ReceiverCounts(std::string_view encoded, Args channels)
+      : encoded_(encoded), channels_(channels) {}
+
+  // Returns the exact count for a channel that Encode was given. For others it returns 1 if anybody
+  // subscribes to anything, so that a script never concludes wrongly that nobody listens.
+  uint64_t Find(SubscriptionKind kind, std::string_view channel);
+
+ private:
+  void Decode();
+
+  const std::string_view encoded_;
+  const Args channels_;
+  bool decoded_ = false;
+  std::map<std::pair<SubscriptionKind, std::string_view>, uint64_t> counts_;
+};
+
+// A command that a script has called, whether it ran or was refused.
 struct ScriptCommand {
   const Command& command;
   Args args;
@@ -26,18 +58,18 @@ struct ScriptCommand {
   int64_t elapsed_ns = 0;
   std::string_view reply;
   bool refused = false;
-  acl::Denied denied = {};  // It is set if the user lacks a permission.
+  acl::Denied denied = {};  // Set if the user lacks a permission.
 };
 
 class ScriptHost final : public script::Host {
  public:
   struct Options {
-    bool may_write = false;  // it is applied; else its first write ends the run
-    bool read_only = false;  // writes are errors
+    bool may_write = false;  // The script is applied. Otherwise its first write ends the run.
+    bool read_only = false;  // Writes are errors.
     ScriptAdmission admission;
-    Args keys;                           // The call declares these keys.
-    const acl::AclUser* user = nullptr;  // who calls the script; null: may do everything
-    ScriptRun* run = nullptr;  // of a read, whose stripes may not be enough; null: all are held
+    Args keys;                           // The declared keys.
+    const acl::AclUser* user = nullptr;  // The caller, or null if unrestricted.
+    ScriptRun* run = nullptr;            // Set for a read, which may hold only some stripes.
   };
   ScriptHost(Context& ctx, const ScriptTarget& target, const Options& options,
              script::WatchedCall& watched)
@@ -57,16 +89,17 @@ class ScriptHost final : public script::Host {
   // Returns the budget of the transaction around the script, or else the script's own.
   Budget& budget() { return ctx_.budget != nullptr ? *ctx_.budget : own_budget_; }
 
-  // Writes the lines of a read's log, which wait for its end: a run that was given up is repeated, and logs
-  // them again.
+  // Writes the buffered lines of redis.log. A read buffers them until it ends, because an abandoned
+  // run is repeated and would log them twice.
   void WriteLog();
 
-  // DEBUG SET-DISABLE-DENY-SCRIPTS, for tests: commands that scripts may not call are allowed.
+  // Lets scripts call commands with kNoScript, for tests (DEBUG SET-DISABLE-DENY-SCRIPTS).
   static void AllowAll(bool on);
   // Returns this node's setting. Only admission may read it, since other nodes have their own.
   static bool AllowsAll();
 
-  // Told of each command that a script has called, or was refused to. Before the first script.
+  // Sets a function that sees every command that a script calls. Must be set before the first
+  // script runs.
   using Observer = void (*)(const ScriptCommand& call);
   static void SetObserver(Observer observer);
 
@@ -75,7 +108,7 @@ class ScriptHost final : public script::Host {
   const Command* Find(Args* args);
   // Returns the text of the refusal, or an empty string. Sets `denied` if a permission is missing.
   std::string Refusal(const Command& command, Args args, acl::Denied* denied);
-  // Returns false if the run must be given up.
+  // Returns false if the run must be abandoned.
   bool CheckAndRun(Args args, protocol::ReplyWriter& reply);
   std::string_view CheckClusterMode(const Command& command, Args args);
   bool GiveUp(ScriptRun::End end) {
@@ -93,13 +126,13 @@ class ScriptHost final : public script::Host {
   Budget own_budget_;
   bool has_written_ = false;
   std::vector<std::string_view> renamed_args_;
-  ScriptRun inner_;  // shows the commands that a script calls them
+  ScriptRun inner_;  // Tells handlers that a script calls them.
   ReceiverCounts receivers_;
-  int slot_ = kNoSlot;   // In cluster mode, this is the slot of the keys that the script has used.
-  int db_;               // SELECT in a script does not reach beyond it
-  uint64_t calls_ = 0;   // each has a seed of its own
-  int64_t unix_us_ = 0;  // as TIME has told it; it stands still while a script runs
-  std::vector<std::pair<int, std::string>> log_;  // lines that wait: level and text
+  int slot_ = kNoSlot;   // In cluster mode, the slot of the keys used so far.
+  int db_;               // SELECT in a script does not affect the connection.
+  uint64_t calls_ = 0;   // Gives each command its own seed.
+  int64_t unix_us_ = 0;  // The result of TIME, which is constant during a script.
+  std::vector<std::pair<int, std::string>> log_;  // Buffered lines, with their levels.
 };
 
 }  // namespace kiwi::commands

@@ -16,8 +16,6 @@
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
-#include "commands/core/growth.h"
-#include "commands/core/short_calls.h"
 #include "commands/core/spec.h"
 #include "keyspace/types/string_value.h"
 #include "keyspace/types/value_cursor.h"
@@ -32,18 +30,20 @@ using keyspace::StringScratch;
 using keyspace::Type;
 using protocol::ReplyWriter;
 
-// Reads "n", or "#n" for the n-th field of `width` bits where there are fields (width above 0).
+// Parses "n". If `width` is above 0, also parses "#n" as the offset of the n-th field of `width`
+// bits.
 bool ParseBitOffset(std::string_view text, int64_t width, int64_t* offset) {
   const bool counts_fields = width > 0 && text.starts_with('#');
   return ParseInt64(text.substr(counts_fields), offset) && *offset >= 0 &&
          !(counts_fields && __builtin_mul_overflow(*offset, width, offset));
 }
 
-// Parses an offset within the longest allowed string, or replies with an error.
-bool BitOffsetArg(Context& ctx, std::string_view text, int64_t width, int64_t* offset) {
-  if (ParseBitOffset(text, width, offset) && *offset / 8 < MaxStringBytes(ctx)) return true;
-  ctx.reply.Error("ERR bit offset is not an integer or out of range");
-  return false;
+// Parses an offset within a string of at most `bytes_max` bytes.
+int64_t NextBitOffset(ArgParser& parser, int64_t width, int64_t bytes_max) {
+  int64_t offset = 0;
+  parser.Require(ParseBitOffset(parser.Next(), width, &offset) && offset / 8 < bytes_max,
+                 "ERR bit offset is not an integer or out of range");
+  return offset;
 }
 
 // --- SETBIT, GETBIT, BITCOUNT, BITPOS ---
@@ -55,12 +55,12 @@ uint8_t ByteAt(std::string_view bytes, size_t at) {
 uint8_t MaskOf(int64_t offset) { return static_cast<uint8_t>(0x80 >> (offset % 8)); }
 
 void Setbit(Context& ctx) {
-  int64_t offset = 0;
-  int64_t value = 0;
-  if (!BitOffsetArg(ctx, ctx.args[2], 0, &offset)) return;
-  if (!ParseInt64(ctx.args[3], &value) || value < 0 || value > 1) {
-    return ctx.reply.Error("ERR bit is not an integer or out of range");
-  }
+  constexpr std::string_view kNotBit = "ERR bit is not an integer or out of range";
+  ArgParser parser(ctx.args, 2);
+  const int64_t offset = NextBitOffset(parser, 0, MaxStringBytes(ctx));
+  const int64_t value = parser.IntAtLeast(0, kNotBit);
+  parser.Require(value <= 1, kNotBit);
+  if (!parser.Check(ctx)) return;
   const Object* object = nullptr;
   if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
   StringScratch scratch;
@@ -75,7 +75,7 @@ void Setbit(Context& ctx) {
   ctx.reply.Integer(before);
 }
 
-// The bit has this value already.
+// SETBIT is a no-op if the bit already has the value.
 bool FlipsNothing(Context& ctx) {
   int64_t offset = 0;
   int64_t value = 0;
@@ -92,8 +92,9 @@ bool FlipsNothing(Context& ctx) {
 }
 
 void Getbit(Context& ctx) {
-  int64_t offset = 0;
-  if (!BitOffsetArg(ctx, ctx.args[2], 0, &offset)) return;
+  ArgParser parser(ctx.args, 2);
+  const int64_t offset = NextBitOffset(parser, 0, MaxStringBytes(ctx));
+  if (!parser.Check(ctx)) return;
   const Object* object = nullptr;
   if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
   if (object == nullptr) return ctx.reply.Integer(0);
@@ -114,7 +115,7 @@ struct BitRange {
   size_t byte_count() const { return (end + 7) / 8 - begin / 8; }
 };
 
-// Both positions are inclusive; below 0 they count from the end.
+// Both positions are inclusive. Negative ones count from the end.
 BitRange RangeOf(int64_t start, int64_t end, size_t string_bytes, bool in_bits) {
   const auto length = static_cast<int64_t>(in_bits ? string_bytes * 8 : string_bytes);
   if (start < 0) start = std::max<int64_t>(start + length, 0);
@@ -125,29 +126,25 @@ BitRange RangeOf(int64_t start, int64_t end, size_t string_bytes, bool in_bits) 
   return {static_cast<size_t>(start) * unit, static_cast<size_t>(end + 1) * unit};
 }
 
-bool UnitArg(Context& ctx, std::string_view text, bool* in_bits) {
-  *in_bits = EqualsIgnoreCase(text, "bit");
-  if (*in_bits || EqualsIgnoreCase(text, "byte")) return true;
-  ctx.reply.Error(kSyntaxError);
-  return false;
-}
-
-// Reads [start [end [BYTE | BIT]]], and leaves alone what is not given.
+// Parses [start [end [BYTE | BIT]]], and leaves the defaults of missing arguments unchanged.
 bool RangeArgs(Context& ctx, Args args, int64_t* start, int64_t* end, bool* in_bits) {
-  if (args.size() > 3) {
-    ctx.reply.Error(kSyntaxError);
-    return false;
+  static constexpr Keyword<bool> kUnits[] = {{"byte", false}, {"bit", true}};
+  ArgParser parser(args, 0);
+  parser.Require(args.size() <= 3);
+  if (parser.More()) *start = parser.Int();
+  if (args.size() == 3) {  // Redis checks the unit before the end.
+    const std::optional<bool> unit = FindKeyword(args[2], kUnits);
+    parser.Require(unit.has_value());
+    *in_bits = unit.value_or(false);
   }
-  return (args.empty() || IntArg(ctx, args[0], start)) &&
-         (args.size() < 3 || UnitArg(ctx, args[2], in_bits)) &&
-         (args.size() < 2 || IntArg(ctx, args[1], end));
+  if (parser.More()) *end = parser.Int();
+  return parser.Check(ctx);
 }
 
-// Gives the bytes of a range in parts; none behind the last.
+// Returns the next part of a range's bytes, or an empty view after the last one.
 using NextPart = FunctionRef<std::string_view()>;
 
-// Replies with the integer that `read` makes of the range's bytes: at once, or if they are many behind
-// the locks.
+// Replies with the integer that `read` computes from the range's bytes. Defers a long range.
 template <typename Read>
 void ReplyFrom(Context& ctx, const Object& object, const BitRange& range, Read read) {
   StringScratch scratch;
@@ -184,7 +181,7 @@ void Bitcount(Context& ctx) {
   const std::string_view bytes = StringBytes(*object, scratch);
   const BitRange range = RangeOf(start, end, bytes.size(), in_bits);
   if (range.empty()) return ctx.reply.Integer(0);
-  // Bits that share the first and the last byte with the range, but lie outside of it.
+  // The bits of the first and last byte that lie outside the range.
   const char outside[] = {
       static_cast<char>(ByteAt(bytes, range.first_byte()) & ~(0xff >> (range.begin % 8))),
       static_cast<char>(ByteAt(bytes, range.end / 8) & (0xff >> (range.end % 8)))};
@@ -198,10 +195,10 @@ void Bitcount(Context& ctx) {
   });
 }
 
-// Returns the position in the string of the first bit of the range that is `set`, or -1.
+// Returns the position in the string of the first bit in the range that equals `set`, or -1.
 int64_t FindIn(NextPart next, const BitRange& range, bool set) {
   size_t part_begin = range.first_byte() * 8;
-  size_t skipped = range.begin % 8;  // bits of the first byte, before the range
+  size_t skipped = range.begin % 8;  // Bits of the first byte before the range.
   for (std::string_view part = next(); !part.empty(); part = next()) {
     if (const size_t found = FindBit(part, set, skipped); found != kNoBit) {
       return part_begin + found < range.end ? static_cast<int64_t>(part_begin + found) : -1;
@@ -225,7 +222,7 @@ void Bitpos(Context& ctx) {
   if (object == nullptr) return ctx.reply.Integer(bit == 0 ? 0 : -1);
   const BitRange range = RangeOf(start, end, StringLength(*object), in_bits);
   if (range.empty()) return ctx.reply.Integer(-1);
-  // Without an end, clear bits follow the string.
+  // Without an end, the string counts as padded with clear bits.
   const int64_t otherwise = bit == 0 && ctx.args.size() <= 4 ? static_cast<int64_t>(range.end) : -1;
   ReplyFrom(ctx, *object, range, [range, bit, otherwise, budget = ctx.budget](NextPart next) {
     const int64_t found = FindIn(next, range, bit != 0);
@@ -243,20 +240,16 @@ uint64_t EndOfSetbit(Args args) {
 
 // --- BITOP ---
 //
-// BITOP: strings combined bit by bit. A string that is shorter than the longest one counts as padded with
-// zero bytes.
+// A string that is shorter than the longest one counts as padded with zero bytes.
 
 enum class BitOperation : uint8_t { kAnd, kOr, kXor, kNot };
 
-std::optional<BitOperation> ParseOperation(std::string_view text) {
-  if (EqualsIgnoreCase(text, "and")) return BitOperation::kAnd;
-  if (EqualsIgnoreCase(text, "or")) return BitOperation::kOr;
-  if (EqualsIgnoreCase(text, "xor")) return BitOperation::kXor;
-  if (EqualsIgnoreCase(text, "not")) return BitOperation::kNot;
-  return std::nullopt;
-}
+constexpr Keyword<BitOperation> kBitOperations[] = {{"and", BitOperation::kAnd},
+                                                    {"or", BitOperation::kOr},
+                                                    {"xor", BitOperation::kXor},
+                                                    {"not", BitOperation::kNot}};
 
-// Replaces each word of `to` by what `combine` makes of it and its counterpart.
+// Sets each word of `to` to combine(word, the corresponding word of `from`).
 template <typename CombineBits>
 void CombineWords(char* to, std::string_view from, CombineBits combine) {
   size_t i = 0;
@@ -273,7 +266,7 @@ void CombineWords(char* to, std::string_view from, CombineBits combine) {
   }
 }
 
-// `to` has `size` bytes; `from` has no more.
+// `to` has `size` bytes, and `from` at most as many.
 void CombineInto(char* to, size_t size, std::string_view from, BitOperation operation) {
   switch (operation) {
     case BitOperation::kAnd:
@@ -286,13 +279,13 @@ void CombineInto(char* to, size_t size, std::string_view from, BitOperation oper
     case BitOperation::kXor:
       CombineWords(to, from, [](uint64_t a, uint64_t b) { return a ^ b; });
       break;
-    case BitOperation::kNot:  // of one string alone, which `to` is a copy of
+    case BitOperation::kNot:  // Has one source, of which `to` is a copy.
       CombineWords(to, from, [](uint64_t, uint64_t b) { return ~b; });
       break;
   }
 }
 
-// Goes through all strings block by block, so that the result is written to memory once.
+// Works block by block, so that the result stays in the cache while all sources are combined.
 void CombineBits(char* to, size_t size, std::span<const std::string_view> sources,
                  BitOperation operation) {
   constexpr size_t kBlockBytes = 16 << 10;
@@ -304,7 +297,7 @@ void CombineBits(char* to, size_t size, std::span<const std::string_view> source
     const std::string_view first = part(sources[0]);
     std::memset(std::copy(first.begin(), first.end(), to + at), 0, block - first.size());
     if (operation == BitOperation::kNot) CombineInto(to + at, block, first, operation);
-    // The longest sources come first, so the first one that has ended stands for all the rest.
+    // The sources are sorted by descending length, so after the first that has ended, all have.
     for (const std::string_view source : sources.subspan(1)) {
       CombineInto(to + at, block, part(source), operation);
       if (source.size() <= at) break;
@@ -313,7 +306,7 @@ void CombineBits(char* to, size_t size, std::span<const std::string_view> source
 }
 
 void Bitop(Context& ctx) {
-  const std::optional<BitOperation> operation = ParseOperation(ctx.args[1]);
+  const std::optional<BitOperation> operation = FindKeyword(ctx.args[1], kBitOperations);
   if (!operation) return ctx.reply.Error(kSyntaxError);
   const Args keys = ctx.args.subspan(3);
   if (operation == BitOperation::kNot && keys.size() != 1) {
@@ -370,17 +363,17 @@ constexpr KeySpec kBitopKeys[] = {
 
 // --- BITFIELD ---
 //
-// BITFIELD: integers of any width, at any bit of a string. The top bit of a field comes first.
+// Integers of any width at any bit offset of a string, with the most significant bit first.
 
-using Wide = __int128;  // holds what any two numbers of 64 bits add up to
+using Wide = __int128;  // Holds the sum of any two 64-bit numbers.
 
 enum class Action : uint8_t { kGet, kSet, kIncrement };
 enum class Overflow : uint8_t { kWrap, kSaturate, kFail };
 
 struct Field {
   bool has_sign = false;
-  int bits = 0;        // up to 64 with a sign, 63 without: its numbers are those of int64_t
-  int64_t offset = 0;  // of the first bit
+  int bits = 0;        // At most 64 with a sign and 63 without, so values fit int64_t.
+  int64_t offset = 0;  // In bits.
 
   size_t first_byte() const { return static_cast<size_t>(offset / 8); }
   size_t byte_count() const { return static_cast<size_t>((offset % 8 + bits + 7) / 8); }
@@ -391,95 +384,84 @@ struct Field {
 struct BitfieldOperation {
   Action action;
   Field field;
-  int64_t value = 0;  // to set or to add
+  int64_t value = 0;  // For kSet and kIncrement.
   Overflow overflow = Overflow::kWrap;
 };
 
 // --- arguments ---
 
-bool FieldArg(Context& ctx, std::string_view type, std::string_view offset, Field* field) {
+struct BitfieldCall {
+  std::vector<BitfieldOperation> operations;
+  bool reads_only = true;    // Has only GET and OVERFLOW, even if their values are malformed.
+  size_t written_bytes = 0;  // The string grows to this length even if operations overflow.
+};
+
+Field NextField(ArgParser& parser, int64_t bytes_max) {
+  const std::string_view type = parser.Next();
+  const bool has_sign = type.starts_with('i');
   int64_t bits = 0;
-  field->has_sign = type.starts_with('i');
-  if ((!field->has_sign && !type.starts_with('u')) || !ParseInt64(type.substr(1), &bits) ||
-      bits < 1 || bits > (field->has_sign ? 64 : 63)) {
-    ctx.reply.Error(
+  if ((!has_sign && !type.starts_with('u')) || !ParseInt64(type.substr(1), &bits) || bits < 1 ||
+      bits > (has_sign ? 64 : 63)) {
+    parser.Fail(
         "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but "
         "i64 is.");
-    return false;
+    bits = 1;
   }
-  field->bits = static_cast<int>(bits);
-  return BitOffsetArg(ctx, offset, bits, &field->offset);
+  return {has_sign, static_cast<int>(bits), NextBitOffset(parser, bits, bytes_max)};
 }
 
-std::optional<Overflow> ParseOverflow(std::string_view text) {
-  if (EqualsIgnoreCase(text, "wrap")) return Overflow::kWrap;
-  if (EqualsIgnoreCase(text, "sat")) return Overflow::kSaturate;
-  if (EqualsIgnoreCase(text, "fail")) return Overflow::kFail;
-  return std::nullopt;
-}
-
-std::optional<Action> ParseAction(std::string_view text, size_t args_behind) {
-  if (EqualsIgnoreCase(text, "get") && args_behind >= 2) return Action::kGet;
-  if (EqualsIgnoreCase(text, "set") && args_behind >= 3) return Action::kSet;
-  if (EqualsIgnoreCase(text, "incrby") && args_behind >= 3) return Action::kIncrement;
-  return std::nullopt;
-}
-
-bool OperationArgs(Context& ctx, std::vector<BitfieldOperation>* operations) {
-  const Args args = ctx.args;
+BitfieldCall ParseBitfield(ArgParser& parser, int64_t bytes_max = keyspace::kStringBytesMax) {
+  static constexpr Keyword<Overflow> kOverflows[] = {
+      {"wrap", Overflow::kWrap}, {"sat", Overflow::kSaturate}, {"fail", Overflow::kFail}};
+  static constexpr Keyword<Action> kWrites[] = {{"set", Action::kSet},
+                                                {"incrby", Action::kIncrement}};
+  BitfieldCall call;
   Overflow overflow = Overflow::kWrap;
-  for (size_t i = 2; i < args.size();) {
-    if (EqualsIgnoreCase(args[i], "overflow") && i + 1 < args.size()) {
-      const std::optional<Overflow> parsed = ParseOverflow(args[i + 1]);
-      if (!parsed) {
-        ctx.reply.Error("ERR Invalid OVERFLOW type specified");
-        return false;
-      }
-      overflow = *parsed;
-      i += 2;
-      continue;
+  while (!parser.done()) {  // ACL needs reads_only even after an error.
+    if (parser.Eat("overflow", 1)) {
+      overflow = parser.Choose(kOverflows, "ERR Invalid OVERFLOW type specified");
+    } else if (parser.Eat("get", 2)) {
+      call.operations.push_back({Action::kGet, NextField(parser, bytes_max)});
+    } else if (const std::optional<Action> action = parser.Eat(kWrites, 3)) {
+      const Field field = NextField(parser, bytes_max);
+      call.operations.push_back({*action, field, parser.Int(), overflow});
+      call.reads_only = false;
+      call.written_bytes = std::max(call.written_bytes, field.first_byte() + field.byte_count());
+    } else {
+      call.reads_only = false;
+      parser.Reject();
     }
-    const std::optional<Action> action = ParseAction(args[i], args.size() - i - 1);
-    if (!action) {
-      ctx.reply.Error(kSyntaxError);
-      return false;
-    }
-    BitfieldOperation operation{.action = *action, .overflow = overflow};
-    if (!FieldArg(ctx, args[i + 1], args[i + 2], &operation.field)) return false;
-    if (*action != Action::kGet && !IntArg(ctx, args[i + 3], &operation.value)) return false;
-    operations->push_back(operation);
-    i += *action == Action::kGet ? 3 : 4;
   }
-  return true;
+  return call;
 }
 
 // --- fields ---
 
 constexpr size_t kFieldBytesMax = 9;
 
-// Bits of the field's bytes that lie behind it.
-int BitsBehind(const Field& field) {
+// Returns the number of bits that follow the field in its last byte.
+int TrailingBits(const Field& field) {
   return static_cast<int>(field.byte_count()) * 8 - static_cast<int>(field.offset % 8) - field.bits;
 }
 
-// What lies behind the string is 0.
+// Bits beyond the end of the string read as 0.
 int64_t ReadBits(std::string_view bytes, const Field& field) {
   unsigned __int128 window = 0;
   for (size_t i = 0; i < field.byte_count(); ++i) {
     const size_t at = field.first_byte() + i;
     window = window << 8 | (at < bytes.size() ? static_cast<uint8_t>(bytes[at]) : 0u);
   }
-  const auto raw = static_cast<uint64_t>(window >> BitsBehind(field)) << (64 - field.bits);
+  const auto raw = static_cast<uint64_t>(window >> TrailingBits(field)) << (64 - field.bits);
   return field.has_sign ? static_cast<int64_t>(raw) >> (64 - field.bits)
                         : static_cast<int64_t>(raw >> (64 - field.bits));
 }
 
-// `bytes` are the field's own.
+// `bytes` points to the field's first byte.
 void Write(char* bytes, const Field& field, int64_t value) {
   const unsigned __int128 ones = (static_cast<unsigned __int128>(1) << field.bits) - 1;
-  const unsigned __int128 mask = ones << BitsBehind(field);
+  const unsigned __int128 mask = ones << TrailingBits(field);
   const unsigned __int128 wanted = (static_cast<unsigned __int128>(value) & ones)
-                                   << BitsBehind(field);
+                                   << TrailingBits(field);
   for (size_t i = 0; i < field.byte_count(); ++i) {
     const size_t shift = 8 * (field.byte_count() - 1 - i);
     const auto kept = static_cast<uint8_t>(bytes[i]) & ~static_cast<uint8_t>(mask >> shift);
@@ -487,7 +469,7 @@ void Write(char* bytes, const Field& field, int64_t value) {
   }
 }
 
-// Returns what the field holds when it is to hold `value`; nothing: it stays as it is.
+// Applies the overflow rule to `value`. Returns nullopt if the field must stay unchanged.
 std::optional<int64_t> Fit(const BitfieldOperation& operation, Wide value) {
   const Field& field = operation.field;
   if (value >= field.min() && value <= field.max()) return static_cast<int64_t>(value);
@@ -529,39 +511,27 @@ void Execute(Context& ctx, const BitfieldOperation& operation) {
 
 template <bool kMayWrite>
 void Bitfield(Context& ctx) {
-  std::vector<BitfieldOperation> operations;
-  if (!OperationArgs(ctx, &operations)) return;
-  size_t written_bytes = 0;  // the string gets at least as long, whatever comes of the operations
-  for (const BitfieldOperation& operation : operations) {
-    if (operation.action == Action::kGet) continue;
-    const Field& field = operation.field;
-    written_bytes = std::max(written_bytes, field.first_byte() + field.byte_count());
-  }
-  if (written_bytes > 0 && !kMayWrite) {
-    return ctx.reply.Error("ERR BITFIELD_RO only supports the GET subcommand");
-  }
+  ArgParser parser(ctx.args, 2);
+  const BitfieldCall call = ParseBitfield(parser, MaxStringBytes(ctx));
+  parser.Require(kMayWrite || call.reads_only, "ERR BITFIELD_RO only supports the GET subcommand");
   const Object* object = nullptr;
-  if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
-  if (written_bytes > (object == nullptr ? 0 : StringLength(*object))) {
-    StringOpen(ctx.db, ctx.args[1], written_bytes - 1, 1);
+  if (!parser.Check(ctx) || !FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
+  if (call.written_bytes > (object == nullptr ? 0 : StringLength(*object))) {
+    StringOpen(ctx.db, ctx.args[1], call.written_bytes - 1, 1);
   }
-  ctx.reply.Array(operations.size());
-  for (const BitfieldOperation& operation : operations) Execute(ctx, operation);
+  ctx.reply.Array(call.operations.size());
+  for (const BitfieldOperation& operation : call.operations) Execute(ctx, operation);
 }
 
 uint64_t EndOfBitfield(Args args) {
-  int64_t last = 0;
-  for (size_t i = 2; i + 3 < args.size(); ++i) {
-    if (!EqualsIgnoreCase(args[i], "set") && !EqualsIgnoreCase(args[i], "incrby")) continue;
-    int64_t bits = 0;
-    int64_t offset = 0;
-    if (args[i + 1].empty() || !ParseInt64(args[i + 1].substr(1), &bits) || bits < 1 || bits > 64 ||
-        !ParseBitOffset(args[i + 2], bits, &offset) || offset / 8 >= keyspace::kStringBytesMax) {
-      return 0;  // is refused
-    }
-    last = std::max(last, offset + bits);
-  }
-  return static_cast<uint64_t>(last + 7) / 8;
+  ArgParser parser(args, 2);
+  const size_t end = ParseBitfield(parser).written_bytes;
+  return parser.ok() ? end : 0;
+}
+
+uint16_t KeyFlagsOfBitfield(Args args) {
+  ArgParser parser(args, 2);
+  return ParseBitfield(parser).reads_only ? kKeyRO | kKeyAccess : kKeyRW | kKeyAccess | kKeyUpdate;
 }
 
 constexpr KeySpec kBitfieldKeys[] = {{
@@ -576,7 +546,7 @@ constexpr CommandSpec kBitmapCommands[] = {
           "Sets or clears a bit of a string and answers what it was."},
          {.growth = GrowthOfExtension<EndOfSetbit>,
           .no_op = {FlipsNothing},
-          .is_short = GrowsLittle<GrowthOfExtension<EndOfSetbit>>,
+          .is_short = IsShortExtension<EndOfSetbit>,
           .events = {'$', "setbit"},
           .excess = CostOfExtension<EndOfSetbit>}),
     Spec("getbit", Getbit, 3, kReadOnly | kFast, kReadsKey,
@@ -594,13 +564,13 @@ constexpr CommandSpec kBitmapCommands[] = {
          "Stores what AND, OR, XOR or NOT makes of strings, bit by bit."},
         {.growth = GrowthOfBitop, .events = {'$', "set", EventRule::kStores}, .cost = CostOfBitop}),
     Spec("bitfield", Bitfield<true>, -2, kWrite | kDenyOom | kCheap,
-         {.keys = {1, 1, 1}, .key_specs = kBitfieldKeys},
+         {.keys = {1, 1, 1}, .key_specs = kBitfieldKeys, .key_flags_of = KeyFlagsOfBitfield},
          {"key [GET encoding offset | SET encoding offset value | INCRBY encoding offset increment "
           "| OVERFLOW (WRAP | SAT | FAIL)]...",
           "3.2.0", "O(1) for each operation",
           "Reads, sets and increments integers of any width inside a string."},
          {.growth = GrowthOfExtension<EndOfBitfield>,
-          .is_short = GrowsLittle<GrowthOfExtension<EndOfBitfield>>,
+          .is_short = IsShortExtension<EndOfBitfield>,
           .events = {'$', "setbit"},
           .excess = CostOfExtension<EndOfBitfield>}),
     Spec("bitfield_ro", Bitfield<false>, -2, kReadOnly | kFast, kReadsKey,

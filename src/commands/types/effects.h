@@ -1,6 +1,6 @@
-// Translates a write that was applied into commands that have the same effect on a redis-server. The write
-// itself may not: it depends on the clock and the random numbers of the log, which a redis-server does not
-// know. For the replication feed (replication/feed.h).
+// Translates an applied write into commands that have the same effect on a Redis replica
+// (replication/feed.h). The write itself may not: it can depend on the time and the random seed of
+// its log entry, or be unknown to Redis 7.0.
 #pragma once
 
 #include <cstddef>
@@ -8,6 +8,8 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <utility>
+#include <vector>
 
 #include "commands/core/command.h"
 #include "commands/core/key_events.h"
@@ -15,13 +17,13 @@
 
 namespace kiwi::commands {
 
-// Appends a command as a client would send it.
+// Appends a command in RESP, as a client would send it.
 void AppendCommand(std::span<const std::string_view> args, std::string* out);
 inline void AppendCommand(std::initializer_list<std::string_view> args, std::string* out) {
   AppendCommand(std::span(args.begin(), args.size()), out);
 }
 
-// Commands as a client would send them, with a SELECT where the database changes between two of them.
+// Commands in RESP, with a SELECT wherever the database changes between two of them.
 class EffectList {
  public:
   void Add(int db, std::span<const std::string_view> args);
@@ -29,9 +31,9 @@ class EffectList {
 
   size_t size() const { return size_; }
   size_t bytes() const { return bytes_.size(); }
-  int first_db() const { return first_db_; }  // to be selected before
-  int last_db() const { return last_db_; }    // selected behind
-  // As a transaction if there are several; empty if there is none.
+  int first_db() const { return first_db_; }  // Must be selected before the commands.
+  int last_db() const { return last_db_; }    // Selected after them.
+  // Returns the commands, wrapped in MULTI and EXEC if there are several.
   std::string Encode() const;
 
  private:
@@ -41,11 +43,11 @@ class EffectList {
   int last_db_ = 0;
 };
 
-// Adds the effects of a command that was just applied; its stripes are still held. The cause of db's moment
-// names it.
+// Adds the effects of the command that `db.access().cause` names. The command has just been
+// applied, and its stripes are still held.
 void AddEffects(const keyspace::Db& db, std::span<const ChangedKey> changes, EffectList* list);
 
-// A command, and what it has left.
+// A command that has just been applied, with its changes.
 struct AppliedCommand {
   const keyspace::Db& db;
   const keyspace::Cause& cause;
@@ -53,13 +55,13 @@ struct AppliedCommand {
 
   Args args() const { return cause.args; }
   std::string_view key() const { return cause.args[1]; }
-  const keyspace::Object* object() const { return db.FindNoTouch(key()); }  // null: nothing
+  const keyspace::Object* object() const { return db.FindNoTouch(key()); }  // Null if missing.
   std::string ExpiryOf(const keyspace::Object& of) const {
     return std::to_string(db.access().ToUnixMs(of.expire_at_ms()));
   }
 };
 
-// Takes the commands that a redis-server is sent instead.
+// Collects the commands that replicas get in place of a write.
 class EffectWriter {
  public:
   EffectWriter(int db, EffectList* list) : db_(db), list_(*list) {}
@@ -77,40 +79,42 @@ class EffectWriter {
 namespace effects {
 
 void AsSent(const AppliedCommand& done, EffectWriter& out);
-void AsNoted(const AppliedCommand& done, EffectWriter& out);  // by NoteEffect
-// Sends the whole value of each changed key. That is right for every command, but large values cost much.
+// Sends the commands that the handler has passed to NoteEffect.
+void AsNoted(const AppliedCommand& done, EffectWriter& out);
+// Sends the whole value of each changed key. Correct for every command, but costly for large
+// values.
 void State(const AppliedCommand& done, EffectWriter& out);
 void Delete(const AppliedCommand& done, EffectWriter& out);
-void Expiry(const AppliedCommand& done, EffectWriter& out);  // of the first key
+void Expiry(const AppliedCommand& done, EffectWriter& out);  // Of the key args[1].
 // Sends SET or DEL for each changed key, which holds a string or nothing.
 void Strings(const AppliedCommand& done, EffectWriter& out);
-// BLPOP and its kin name several keys, one of which has lost an element, and a timeout.
-void PopUnblocked(const AppliedCommand& done, EffectWriter& out);
-void MoveUnblocked(const AppliedCommand& done, EffectWriter& out);
-void Functions(const AppliedCommand& done, EffectWriter& out);  // all of them
-
-// These serve one command each.
-void Set(const AppliedCommand& done, EffectWriter& out);
-void IncrByFloat(const AppliedCommand& done, EffectWriter& out);
-void HincrByFloat(const AppliedCommand& done, EffectWriter& out);
+// Sends all function libraries.
+void Functions(const AppliedCommand& done, EffectWriter& out);
+// For RESTORE. Defined beside its parser in keys/dump.cc.
 void Restore(const AppliedCommand& done, EffectWriter& out);
-void Xadd(const AppliedCommand& done, EffectWriter& out);
-void Xtrim(const AppliedCommand& done, EffectWriter& out);
 
 }  // namespace effects
 
-// For handlers: a command with the same effect, or one of several, where the arguments do not say what was
-// done. Costs nothing to speak of while no feed is attached.
-template <typename... Words>
-void NoteEffect(const Context& ctx, const Words&... words) {
-  const keyspace::Cause* const cause = ctx.db.access().cause;
-  if (cause == nullptr || cause->effects == nullptr) [[likely]]
-    return;
-  cause->effects->push_back({std::string(words)...});
-}
+// --- for handlers whose row has effects::AsNoted ---
+
+// Returns true if anybody follows the commands. Otherwise noting an effect does nothing.
 inline bool WantsEffects(const Context& ctx) {
   const keyspace::Cause* const cause = ctx.db.access().cause;
   return cause != nullptr && cause->effects != nullptr;
+}
+
+// Notes a command for the replicas.
+template <typename... Words>
+void NoteEffect(const Context& ctx, const Words&... words) {
+  if (WantsEffects(ctx)) [[unlikely]]
+    ctx.db.access().cause->effects->push_back({std::string(words)...});
+}
+
+// Appends arguments to the command that was noted last.
+inline void ExtendEffect(const Context& ctx, Args words) {
+  if (!WantsEffects(ctx)) return;
+  std::vector<std::string>& command = ctx.db.access().cause->effects->back();
+  command.insert(command.end(), words.begin(), words.end());
 }
 
 }  // namespace kiwi::commands

@@ -1,26 +1,34 @@
-// The geospatial commands. An index is a sorted set whose scores are geohashes (geo_index.h).
+// The geospatial commands. An index is a sorted set whose scores are geohashes.
+//
+// A place is stored exactly as in Redis. Longitude and latitude give 26 bits each, which are
+// interleaved, so the members of one cell of the map have adjacent scores. A search chooses a cell
+// size for which the center's cell and its eight neighbours cover the area. It then reads these
+// ranges of scores and measures the distance to each member.
 #include <algorithm>
+#include <array>
 #include <charconv>
+#include <cmath>
+#include <cstdint>
 #include <limits>
 #include <memory>
+#include <numbers>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
 #include <vector>
 
 #include "base/numbers.h"
+#include "base/portable_math.h"
 #include "base/thresholds.h"
 #include "commands/core/budget.h"
 #include "commands/core/command.h"
 #include "commands/core/deferred_reply.h"
-#include "commands/core/growth.h"
 #include "commands/core/spec.h"
+#include "commands/types/collection.h"
 #include "commands/types/effects.h"
-#include "commands/types/geo_area.h"
-#include "commands/types/geo_index.h"
-#include "commands/types/member_table.h"
-#include "commands/types/zset_args.h"
+#include "commands/types/zset.h"
 
 namespace kiwi::commands {
 namespace {
@@ -32,6 +40,409 @@ using keyspace::Type;
 using keyspace::ZsetReader;
 using protocol::ReplyWriter;
 
+// --- places and cells ---
+
+// In degrees.
+struct Place {
+  double longitude = 0;
+  double latitude = 0;
+};
+
+constexpr double kLongitudeMax = 180;
+constexpr double kLatitudeMax = 85.05112878;  // Makes the Mercator map square.
+
+constexpr bool IsOnMap(const Place& place) {
+  return place.longitude >= -kLongitudeMax && place.longitude <= kLongitudeMax &&
+         place.latitude >= -kLatitudeMax && place.latitude <= kLatitudeMax;
+}
+
+// One of 4^depth parts of the map.
+class Cell {
+ public:
+  struct Edges {
+    double west, south, east, north;
+  };
+  struct Scores {
+    double begin, end;  // `end` is exclusive.
+    friend bool operator==(const Scores&, const Scores&) = default;
+  };
+
+  Cell(const Place& place, int depth, double latitude_max = kLatitudeMax);
+
+  // `east` and `north` are -1, 0 or 1. The map wraps around at its edges.
+  Cell Neighbour(int east, int north) const;
+  Edges edges() const;
+  Scores scores() const;
+  uint64_t bits() const;  // 2 * depth bits, or more at the map's eastern and northern edges.
+
+ private:
+  int depth_;
+  uint64_t column_;  // From the west.
+  uint64_t row_;     // From the south.
+};
+
+constexpr int kDepthMax = 26;
+
+// Inserts a zero before each of the low 32 bits.
+uint64_t SpreadBits(uint64_t bits) {
+  bits &= 0xffffffff;
+  bits = (bits | (bits << 16)) & 0x0000ffff0000ffff;
+  bits = (bits | (bits << 8)) & 0x00ff00ff00ff00ff;
+  bits = (bits | (bits << 4)) & 0x0f0f0f0f0f0f0f0f;
+  bits = (bits | (bits << 2)) & 0x3333333333333333;
+  return (bits | (bits << 1)) & 0x5555555555555555;
+}
+
+// Extracts every second bit.
+uint64_t Gather(uint64_t bits) {
+  bits &= 0x5555555555555555;
+  bits = (bits | (bits >> 1)) & 0x3333333333333333;
+  bits = (bits | (bits >> 2)) & 0x0f0f0f0f0f0f0f0f;
+  bits = (bits | (bits >> 4)) & 0x00ff00ff00ff00ff;
+  bits = (bits | (bits >> 8)) & 0x0000ffff0000ffff;
+  return (bits | (bits >> 16)) & 0x00000000ffffffff;
+}
+
+// Returns the start of the n-th of 2^depth equal parts of [-max, max].
+double Edge(uint64_t n, int depth, double max) {
+  return -max + static_cast<double>(n) / static_cast<double>(uint64_t{1} << depth) * (2 * max);
+}
+
+uint64_t PartOf(double degrees, int depth, double max) {
+  return static_cast<uint64_t>((degrees + max) / (2 * max) *
+                               static_cast<double>(uint64_t{1} << depth));
+}
+
+double Middle(uint64_t n, double max) {
+  const double middle = (Edge(n, kDepthMax, max) + Edge(n + 1, kDepthMax, max)) / 2;
+  return std::clamp(middle, -max, max);
+}
+
+// A sorted set may hold scores that no place has. They convert as they do in Redis on x86-64.
+uint64_t BitsOf(double score) {
+  constexpr double kSignBit = 0x1p63;
+  if (score >= -kSignBit && score < kSignBit) {
+    return static_cast<uint64_t>(static_cast<int64_t>(score));
+  }
+  if (score >= kSignBit) return score < 2 * kSignBit ? static_cast<uint64_t>(score) : 0;
+  return uint64_t{1} << 63;
+}
+
+// The place must be on the map.
+double ScoreOf(const Place& place) { return Cell(place, kDepthMax).scores().begin; }
+
+// Returns the center of the smallest cell. Accepts any score.
+Place PlaceOf(double score) {
+  const uint64_t bits = BitsOf(score);
+  return {Middle(Gather(bits >> 1), kLongitudeMax), Middle(Gather(bits), kLatitudeMax)};
+}
+
+// Returns the standard geohash of eleven letters.
+std::string GeohashText(const Place& place) {
+  constexpr std::string_view kLetters = "0123456789bcdefghjkmnpqrstuvwxyz";
+  constexpr int kLetterBits = 5;
+  constexpr int kWholeLetters = 2 * kDepthMax / kLetterBits;
+  // The standard geohash spans the latitudes from pole to pole.
+  const uint64_t bits = Cell(place, kDepthMax, 90).bits();
+  std::string text;
+  for (int i = 1; i <= kWholeLetters; ++i) {
+    text += kLetters[(bits >> (2 * kDepthMax - i * kLetterBits)) & 31];
+  }
+  return text + '0';  // Redis omits the two bits of the last letter.
+}
+
+Cell::Cell(const Place& place, int depth, double latitude_max)
+    : depth_(depth),
+      column_(PartOf(place.longitude, depth, kLongitudeMax)),
+      row_(PartOf(place.latitude, depth, latitude_max)) {}
+
+Cell Cell::Neighbour(int east, int north) const {
+  const uint64_t mask = (uint64_t{1} << depth_) - 1;
+  Cell cell = *this;
+  if (east != 0) cell.column_ = (column_ + static_cast<uint64_t>(east)) & mask;
+  if (north != 0) cell.row_ = (row_ + static_cast<uint64_t>(north)) & mask;
+  return cell;
+}
+
+Cell::Edges Cell::edges() const {
+  return {.west = Edge(column_, depth_, kLongitudeMax),
+          .south = Edge(row_, depth_, kLatitudeMax),
+          .east = Edge(column_ + 1, depth_, kLongitudeMax),
+          .north = Edge(row_ + 1, depth_, kLatitudeMax)};
+}
+
+uint64_t Cell::bits() const { return SpreadBits(column_) << 1 | SpreadBits(row_); }
+
+Cell::Scores Cell::scores() const {
+  const int shift = 2 * (kDepthMax - depth_);
+  return {static_cast<double>(bits() << shift), static_cast<double>((bits() + 1) << shift)};
+}
+
+// --- distances and areas ---
+
+// Chooses the trigonometric functions. A write must not depend on the last bit of the C library's
+// results. Reads use the C library, which is faster and gives the same results as Redis.
+enum class Trigonometry : uint8_t { kLibrary, kPortable };
+
+// Measures distances in metres from one place, on a sphere.
+class DistanceFrom {
+ public:
+  DistanceFrom(const Place& from, Trigonometry trigonometry);
+  double To(const Place& place) const;
+
+ private:
+  Trigonometry trigonometry_;
+  double longitude_;  // In radians.
+  double latitude_;
+  double cosine_;  // Of the latitude.
+};
+
+// A circle, a box aligned with the meridians, or a polygon.
+class GeoArea {
+ public:
+  static GeoArea Circle(const Place& center, double radius_m, Trigonometry trigonometry);
+  static GeoArea Box(const Place& center, double width_m, double height_m,
+                     Trigonometry trigonometry);
+
+  // The sides are straight in longitude and latitude. The center is the mean of the vertices on the
+  // sphere. There must be at least one vertex.
+  static GeoArea Polygon(std::vector<Place> vertices, Trigonometry trigonometry);
+
+  // Returns the work that a polygon adds to each DistanceTo, in the units of a Budget.
+  int64_t extra_work() const { return static_cast<int64_t>(vertices_.size() / 2); }
+  // Returns the score ranges of up to nine cells that cover the area, in the order in which Redis
+  // searches them.
+  std::vector<Cell::Scores> Scores() const;
+  // Returns the distance from the center in metres, or nullopt if the place lies outside.
+  std::optional<double> DistanceTo(const Place& place) const;
+
+ private:
+  GeoArea(const Place& center, bool is_box, double half_width_m, double half_height_m,
+          Trigonometry trigonometry);
+  Cell::Edges edges() const;
+  int Depth() const;
+  std::optional<double> DistanceTo(const Place& place, const DistanceFrom& center,
+                                   Trigonometry trigonometry, double slack) const;
+
+  Place center_;
+  bool is_box_;
+  double half_width_m_;  // For a circle, both this and the half height are the radius.
+  double half_height_m_;
+  Trigonometry trigonometry_;
+  DistanceFrom quick_;
+  DistanceFrom exact_;
+  std::vector<Place> vertices_;  // Empty unless the area is a polygon.
+};
+
+constexpr double kEarthRadiusM = 6372797.560856;
+constexpr double kRadian = std::numbers::pi / 180;  // Radians in one degree.
+
+double Radians(double degrees) { return degrees * kRadian; }
+double Degrees(double radians) { return radians / kRadian; }
+
+double Sin(Trigonometry how, double x) {
+  return how == Trigonometry::kLibrary ? std::sin(x) : PortableSin(x);
+}
+double Cos(Trigonometry how, double x) {
+  return how == Trigonometry::kLibrary ? std::cos(x) : PortableCos(x);
+}
+double Asin(Trigonometry how, double x) {
+  return how == Trigonometry::kLibrary ? std::asin(x) : PortableAsin(x);
+}
+
+// The arcsine is precise only for small angles, so it measures from the nearer axis.
+double Atan2(Trigonometry how, double y, double x) {
+  if (how == Trigonometry::kLibrary) return std::atan2(y, x);
+  const double length = std::sqrt(x * x + y * y);
+  if (length == 0) return 0;
+  const double acute = PortableAsin(std::min(std::min(std::abs(x), std::abs(y)) / length, 1.0));
+  const double angle = std::abs(y) <= std::abs(x) ? acute : std::numbers::pi / 2 - acute;
+  return std::copysign(x < 0 ? std::numbers::pi - angle : angle, y);
+}
+
+// Returns the mean direction of the places, moved onto the map if it lies beyond its edges.
+Place Centroid(std::span<const Place> places, Trigonometry how) {
+  double x = 0;
+  double y = 0;
+  double z = 0;
+  for (const Place& place : places) {
+    const double cosine = Cos(how, Radians(place.latitude));
+    x += cosine * Cos(how, Radians(place.longitude));
+    y += cosine * Sin(how, Radians(place.longitude));
+    z += Sin(how, Radians(place.latitude));
+  }
+  constexpr double kMargin = 1e-9;  // The eastern and northern edges belong to no cell.
+  const double latitude = Degrees(Atan2(how, z, std::sqrt(x * x + y * y)));
+  return {std::clamp(Degrees(Atan2(how, y, x)), -kLongitudeMax, kLongitudeMax - kMargin),
+          std::clamp(latitude, -kLatitudeMax, kLatitudeMax - kMargin)};
+}
+
+Cell::Edges BoundsOf(std::span<const Place> places) {
+  const auto [west, east] = std::ranges::minmax(places, {}, &Place::longitude);
+  const auto [south, north] = std::ranges::minmax(places, {}, &Place::latitude);
+  return {west.longitude, south.latitude, east.longitude, north.latitude};
+}
+
+// Returns true if a ray from the place to the east crosses an odd number of sides.
+bool Encloses(std::span<const Place> vertices, const Place& place) {
+  bool inside = false;
+  const Place* previous = &vertices.back();
+  for (const Place& vertex : vertices) {
+    const Place& other = *std::exchange(previous, &vertex);
+    if ((vertex.latitude > place.latitude) == (other.latitude > place.latitude)) continue;
+    const double shift = (other.longitude - vertex.longitude) * (place.latitude - vertex.latitude) /
+                         (other.latitude - vertex.latitude);
+    if (place.longitude < vertex.longitude + shift) inside = !inside;
+  }
+  return inside;
+}
+
+// Returns true if the cell and its neighbours contain the area without wrapping around the map.
+bool NeighboursSpan(const Cell::Edges& cell, const Cell::Edges& area) {
+  const double width = cell.east - cell.west;
+  const double height = cell.north - cell.south;
+  return cell.west - width <= area.west && cell.east + width >= area.east &&
+         cell.south - height <= area.south && cell.north + height >= area.north;
+}
+
+DistanceFrom::DistanceFrom(const Place& from, Trigonometry trigonometry)
+    : trigonometry_(trigonometry),
+      longitude_(Radians(from.longitude)),
+      latitude_(Radians(from.latitude)),
+      cosine_(Cos(trigonometry, latitude_)) {}
+
+// The haversine formula, computed in the order that gives Redis's digits.
+double DistanceFrom::To(const Place& place) const {
+  const double latitude = Radians(place.latitude);
+  const double v = Sin(trigonometry_, (Radians(place.longitude) - longitude_) / 2);
+  if (v == 0) return kEarthRadiusM * std::abs(latitude - latitude_);
+  const double u = Sin(trigonometry_, (latitude - latitude_) / 2);
+  const double square = u * u + cosine_ * Cos(trigonometry_, latitude) * v * v;
+  // For antipodal places, rounding may take the root past 1.
+  return 2 * kEarthRadiusM * Asin(trigonometry_, std::min(std::sqrt(square), 1.0));
+}
+
+GeoArea::GeoArea(const Place& center, bool is_box, double half_width_m, double half_height_m,
+                 Trigonometry trigonometry)
+    : center_(center),
+      is_box_(is_box),
+      half_width_m_(half_width_m),
+      half_height_m_(half_height_m),
+      trigonometry_(trigonometry),
+      quick_(center, Trigonometry::kLibrary),
+      exact_(center, trigonometry) {}
+
+GeoArea GeoArea::Circle(const Place& center, double radius_m, Trigonometry trigonometry) {
+  return {center, /*is_box=*/false, radius_m, radius_m, trigonometry};
+}
+
+GeoArea GeoArea::Box(const Place& center, double width_m, double height_m,
+                     Trigonometry trigonometry) {
+  return {center, /*is_box=*/true, width_m / 2, height_m / 2, trigonometry};
+}
+
+GeoArea GeoArea::Polygon(std::vector<Place> vertices, Trigonometry trigonometry) {
+  const Place center = Centroid(vertices, trigonometry);
+  const DistanceFrom from(center, trigonometry);
+  const auto [west, south, east, north] = BoundsOf(vertices);
+  const double reach_m = std::max({from.To({west, south}), from.To({west, north}),
+                                   from.To({east, south}), from.To({east, north})});
+  GeoArea area = Circle(center, reach_m, trigonometry);
+  area.vertices_ = std::move(vertices);
+  return area;
+}
+
+std::optional<double> GeoArea::DistanceTo(const Place& place) const {
+  if (!vertices_.empty()) {
+    return Encloses(vertices_, place) ? std::optional(exact_.To(place)) : std::nullopt;
+  }
+  if (trigonometry_ == Trigonometry::kLibrary) return DistanceTo(place, quick_, trigonometry_, 1);
+  // Measures exactly only what is not clearly outside. Near the antipode, one bit of a sine changes a
+  // distance by 1e-8 of itself.
+  constexpr double kSlack = 1 + 1e-6;
+  if (!DistanceTo(place, quick_, Trigonometry::kLibrary, kSlack)) return std::nullopt;
+  return DistanceTo(place, exact_, trigonometry_, 1);
+}
+
+std::optional<double> GeoArea::DistanceTo(const Place& place, const DistanceFrom& center,
+                                          Trigonometry trigonometry, double slack) const {
+  // Apart from rounding, no distance is shorter than its north-south component.
+  constexpr double kRounding = 1 + 1e-9;
+  const double north_m =
+      kEarthRadiusM * std::abs(Radians(place.latitude) - Radians(center_.latitude));
+  if (north_m > half_height_m_ * (is_box_ ? slack : kRounding)) return std::nullopt;
+  if (is_box_) {
+    const double east_m = DistanceFrom(place, trigonometry).To({center_.longitude, place.latitude});
+    if (east_m > half_width_m_ * slack) return std::nullopt;
+    return center.To(place);
+  }
+  const double distance_m = center.To(place);
+  return distance_m > half_width_m_ * slack ? std::nullopt : std::optional(distance_m);
+}
+
+// In degrees of longitude, the side nearer to the pole is the wider one.
+Cell::Edges GeoArea::edges() const {
+  if (!vertices_.empty()) return BoundsOf(vertices_);
+  const double north = Degrees(half_height_m_ / kEarthRadiusM);
+  const double widest = center_.latitude + (center_.latitude < 0 ? -north : north);
+  const double east = Degrees(half_width_m_ / kEarthRadiusM / Cos(trigonometry_, Radians(widest)));
+  return {.west = center_.longitude - east,
+          .south = center_.latitude - north,
+          .east = center_.longitude + east,
+          .north = center_.latitude + north};
+}
+
+// Estimates the greatest depth at which one cell and its neighbours cover the area.
+int GeoArea::Depth() const {
+  constexpr double kMapM = 20037726.37;  // half of its width
+  const double reach_m =
+      is_box_ ? std::sqrt(half_width_m_ * half_width_m_ + half_height_m_ * half_height_m_)
+              : half_width_m_;
+  if (reach_m == 0) return kDepthMax;
+  int depth = -1;
+  for (double m = reach_m; m < kMapM && depth <= kDepthMax + 2; m *= 2) ++depth;
+  // Cells are narrower towards the poles.
+  const double latitude = std::abs(center_.latitude);
+  depth -= (latitude > 66) + (latitude > 80);
+  return std::clamp(depth, 1, kDepthMax);
+}
+
+std::vector<Cell::Scores> GeoArea::Scores() const {
+  struct Direction {
+    int east, north;
+  };
+  constexpr Direction kDirections[] = {{0, 0}, {0, 1},  {0, -1}, {1, 0},  {-1, 0},
+                                       {1, 1}, {-1, 1}, {1, -1}, {-1, -1}};
+  int depth = Depth();
+  Cell::Edges area = {};
+  Cell middle(center_, depth);
+  if (depth > 1) {  // At depth 1 the neighbours cover the whole map.
+    area = edges();
+    const bool covered = middle.Neighbour(0, 1).edges().north >= area.north &&
+                         middle.Neighbour(0, -1).edges().south <= area.south &&
+                         middle.Neighbour(1, 0).edges().east >= area.east &&
+                         middle.Neighbour(-1, 0).edges().west <= area.west;
+    if (!covered) middle = Cell(center_, --depth);
+  }
+  // A polygon can be far wider in degrees than its distances suggest.
+  while (!vertices_.empty() && depth > 1 && !NeighboursSpan(middle.edges(), area)) {
+    middle = Cell(center_, --depth);
+  }
+  const Cell::Edges cell = middle.edges();
+  std::vector<Cell::Scores> scores;
+  for (const Direction& direction : kDirections) {
+    const bool needless = depth > 1 && ((direction.north < 0 && cell.south < area.south) ||
+                                        (direction.north > 0 && cell.north > area.north) ||
+                                        (direction.east < 0 && cell.west < area.west) ||
+                                        (direction.east > 0 && cell.east > area.east));
+    const Cell::Scores next = middle.Neighbour(direction.east, direction.north).scores();
+    // If the map is only two cells wide, both neighbours are the same cell.
+    const bool known = std::find(scores.begin(), scores.end(), next) != scores.end();
+    if (!needless && !known) scores.push_back(next);
+  }
+  return scores;
+}
+
 // Writes, and the reads of a script that writes, run on every node and have no session.
 Trigonometry TrigonometryFor(const Context& ctx) {
   return ctx.session == nullptr ? Trigonometry::kPortable : Trigonometry::kLibrary;
@@ -39,31 +450,20 @@ Trigonometry TrigonometryFor(const Context& ctx) {
 
 // --- arguments and replies ---
 
-// Each returns false where it has written the error.
-bool PlaceArg(Context& ctx, std::string_view longitude, std::string_view latitude, Place* place) {
-  if (!ParseDouble(longitude, &place->longitude) || !ParseDouble(latitude, &place->latitude)) {
-    ctx.reply.Error(kNotFloat);
-    return false;
+Place NextPlace(ArgParser& parser) {
+  const Place place = {parser.Double(), parser.Double()};
+  if (!IsOnMap(place)) {
+    parser.Fail("ERR invalid longitude,latitude pair " + std::to_string(place.longitude) + "," +
+                std::to_string(place.latitude));
   }
-  if (IsOnMap(*place)) return true;
-  ctx.reply.Error("ERR invalid longitude,latitude pair " + std::to_string(place->longitude) + "," +
-                  std::to_string(place->latitude));
-  return false;
+  return place;
 }
 
-// How many metres the unit has.
-bool UnitArg(Context& ctx, std::string_view unit, double* metres) {
-  struct Unit {
-    std::string_view name;
-    double metres;
-  };
-  for (const Unit& known : {Unit{"m", 1}, {"km", 1000}, {"ft", 0.3048}, {"mi", 1609.34}}) {
-    if (!EqualsIgnoreCase(unit, known.name)) continue;
-    *metres = known.metres;
-    return true;
-  }
-  ctx.reply.Error("ERR unsupported unit provided. please use M, KM, FT, MI");
-  return false;
+// Returns the length of the unit in metres.
+double NextUnit(ArgParser& parser) {
+  static constexpr Keyword<double> kUnits[] = {
+      {"m", 1}, {"km", 1000}, {"ft", 0.3048}, {"mi", 1609.34}};
+  return parser.Choose(kUnits, "ERR unsupported unit provided. please use M, KM, FT, MI");
 }
 
 void ReplyPlace(ReplyWriter& reply, const Place& place) {
@@ -79,7 +479,6 @@ void ReplyPlace(ReplyWriter& reply, const Place& place) {
   }
 }
 
-// with four decimals
 void ReplyDistance(ReplyWriter& reply, double distance) {
   char text[kMaxDoubleChars];
   const auto end =
@@ -87,32 +486,20 @@ void ReplyDistance(ReplyWriter& reply, double distance) {
   reply.Bulk({text, static_cast<size_t>(end - text)});
 }
 
-// False: the error is written.
 bool GeoaddArgs(Context& ctx, AddOptions* options, std::vector<ScoredMember>* items) {
-  size_t at = 2;
-  for (; at < ctx.args.size(); ++at) {
-    if (EqualsIgnoreCase(ctx.args[at], "nx")) {
-      options->only_new = true;
-    } else if (EqualsIgnoreCase(ctx.args[at], "xx")) {
-      options->only_existing = true;
-    } else if (EqualsIgnoreCase(ctx.args[at], "ch")) {
-      options->count_changed = true;
-    } else {
-      break;
-    }
+  ArgParser parser(ctx.args, 2);
+  while (parser.EatFlag("nx", &options->only_new) ||
+         parser.EatFlag("xx", &options->only_existing) ||
+         parser.EatFlag("ch", &options->count_changed)) {
   }
-  const Args triples = ctx.args.subspan(at);
-  if (triples.empty() || triples.size() % 3 != 0 || (options->only_new && options->only_existing)) {
-    ctx.reply.Error(kSyntaxError);
-    return false;
+  parser.Require(!parser.done() && parser.rest().size() % 3 == 0);
+  parser.Require(!options->only_new || !options->only_existing);
+  items->reserve(parser.rest().size() / 3);
+  while (parser.More()) {
+    const Place place = NextPlace(parser);
+    if (parser.ok()) items->push_back({parser.Next(), ScoreOf(place)});
   }
-  items->resize(triples.size() / 3);
-  for (size_t i = 0; i < items->size(); ++i) {
-    Place place;
-    if (!PlaceArg(ctx, triples[3 * i], triples[3 * i + 1], &place)) return false;
-    (*items)[i] = {triples[3 * i + 2], ScoreOf(place)};
-  }
-  return true;
+  return parser.Check(ctx);
 }
 
 void Geoadd(Context& ctx) {
@@ -127,8 +514,8 @@ bool GeoaddChangesNothing(Context& ctx) {
   return !GeoaddArgs(ctx, &options, &items) || AddsNothing(ctx, options, items);
 }
 
-// Replies with something of each member that the arguments name.
-template <typename Reply>  // reply(place)
+// Calls reply(place) for each member that the arguments name, and replies with null for missing ones.
+template <typename Reply>
 void ForEachPlace(Context& ctx, bool null_is_array, Reply reply) {
   const Object* object = nullptr;
   if (!FindOfType(ctx, ctx.args[1], Type::kZset, &object)) return;
@@ -156,9 +543,10 @@ void Geohash(Context& ctx) {
 }
 
 void Geodist(Context& ctx) {
-  double unit_m = 1;
-  if (ctx.args.size() > 5) return ctx.reply.Error(kSyntaxError);
-  if (ctx.args.size() == 5 && !UnitArg(ctx, ctx.args[4], &unit_m)) return;
+  ArgParser parser(ctx.args, 4);
+  parser.Require(parser.rest().size() <= 1);
+  const double unit_m = parser.More() ? NextUnit(parser) : 1;
+  if (!parser.Check(ctx)) return;
   const Object* object = nullptr;
   if (!FindOfType(ctx, ctx.args[1], Type::kZset, &object)) return;
   if (object == nullptr) return ctx.reply.Null();
@@ -176,12 +564,12 @@ constexpr std::string_view kPerMember = "O(1) for each member";
 
 enum class Order : uint8_t { kAsFound, kNearestFirst, kFarthestFirst };
 
-// What is wanted of the members in an area.
+// The options that shape the result of a search.
 struct Wanted {
   Order order = Order::kAsFound;
-  size_t count = 0;   // 0: all
-  bool any = false;   // the first ones that are found, not the nearest ones
-  double unit_m = 1;  // of distances
+  size_t count = 0;  // 0 for all.
+  bool any = false;  // Stops at the first `count` matches instead of finding the nearest.
+  double unit_m = 1;
   bool distance = false;
   bool score = false;
   bool place = false;
@@ -191,7 +579,7 @@ struct GeoMatch {
   std::string_view member;
   double score;
   double distance_m;
-  size_t number;  // as they are found
+  size_t number;  // Position in the order of discovery.
 };
 
 // Collects the members that lie in an area.
@@ -207,7 +595,7 @@ class Finder {
     if (distance_m) found_.push_back({item.member, item.score, *distance_m, found_.size()});
   }
 
-  // In order, and no more than wanted.
+  // Returns the matches, sorted and limited as `wanted` says.
   std::vector<GeoMatch> Take(const Wanted& wanted) {
     const size_t count = wanted.count == 0 ? found_.size() : std::min(wanted.count, found_.size());
     const auto end = found_.begin() + static_cast<std::ptrdiff_t>(count);
@@ -230,7 +618,8 @@ class Finder {
   std::vector<GeoMatch> found_;
 };
 
-// Tries the members of the cells that cover the area. False: there are more than `steps_max`.
+// Passes the members of the cells that cover the area to `finder`. Returns false if there are more
+// than `steps_max`.
 bool SearchCells(const ZsetReader& set, const GeoArea& area, size_t steps_max, Finder& finder,
                  Budget* budget) {
   size_t steps = 0;
@@ -272,7 +661,7 @@ void ReplyFound(ReplyWriter& reply, const std::vector<GeoMatch>& found, const Wa
 }
 
 // Defers the search until the locks are released. Holds the members of the cells as they are now.
-void LeaveSearch(Context& ctx, const ZsetReader& set, const GeoArea& area, const Wanted& wanted) {
+void DeferSearch(Context& ctx, const ZsetReader& set, const GeoArea& area, const Wanted& wanted) {
   if (!ctx.deferred->Accepts()) return;
   const auto held = std::make_shared<std::vector<ScoredRange>>();
   for (const auto& [begin, end] : area.Scores()) {
@@ -292,17 +681,15 @@ void LeaveSearch(Context& ctx, const ZsetReader& set, const GeoArea& area, const
 
 enum class Form : uint8_t { kRadius, kRadiusByMember, kSearch };
 
-// The arguments of one call.
+// The parsed arguments of a search.
 class Query {
  public:
-  // False: the reply is written.
-  bool Parse(Context& ctx, Form form, bool may_store, size_t source_at);
+  // `parser` is at the argument after the source key. `source` is null if that key is missing, or
+  // if the caller only needs the target. Parsing goes on after an error, to find the target.
+  Query(ArgParser& parser, Form form, bool may_store, const Object* source);
 
-  const Object* source = nullptr;  // null: the key is missing
-  Wanted wanted;
-  std::string_view target;  // of a call that stores
-  bool stores = false;
-  bool stores_distance = false;
+  // Checks the combination of the options. `command` is the name for error texts.
+  void Validate(std::string_view command);
 
   GeoArea Area(Trigonometry trigonometry) const {
     if (from_ == From::kPolygon) return GeoArea::Polygon(vertices_, trigonometry);
@@ -311,244 +698,207 @@ class Query {
                    : GeoArea::Circle(center_, width_ * wanted.unit_m, trigonometry);
   }
 
- private:
-  bool Fail(Context& ctx, std::string_view error) {
-    ctx.reply.Error(error);
-    return false;
-  }
-  bool ParseOption(Context& ctx, Form form, bool may_store, size_t* at);
-  bool ParseCount(Context& ctx, std::string_view text);
-  bool ParseSearchOption(Context& ctx, bool may_store, size_t* at);
-  bool MemberArg(Context& ctx, std::string_view member);
-  bool RadiusArg(Context& ctx, std::string_view radius, std::string_view unit);
-  bool BoxArg(Context& ctx, Args args);
-  bool PolygonArg(Context& ctx, Args args);
-  bool Check(Context& ctx, Form form);
+  Wanted wanted;
+  size_t target = 0;  // Position of the key to store the result in, or 0.
+  bool stores_distance = false;
 
+ private:
   enum class From : uint8_t { kNowhere, kMember, kPlace, kPolygon };
+
+  bool EatCommonOption();
+  bool EatStoreOption();
+  bool EatAreaOption();
+  void ParseMember();
+  void ParsePlace();
+  void ParseRadius();
+  void ParseBox();
+  void ParsePolygon();
+
+  ArgParser& parser_;
+  const Form form_;
+  const Object* const source_;
   From from_ = From::kNowhere;
   Place center_;
   bool has_area_ = false;
   bool is_box_ = false;
-  double width_ = 0;  // in the unit; the radius of a circle
+  double width_ = 0;  // In the call's unit. The radius of a circle.
   double height_ = 0;
   std::vector<Place> vertices_;
 };
 
-bool Query::MemberArg(Context& ctx, std::string_view member) {
-  from_ = From::kMember;
-  if (source == nullptr) return true;  // nothing will be found
-  const auto score = ZsetReader(*source).Score(member);
-  if (!score) return Fail(ctx, "ERR member " + std::string(UpToNul(member)) + " does not exist");
-  center_ = PlaceOf(*score);
-  return true;
-}
-
-bool Query::RadiusArg(Context& ctx, std::string_view radius, std::string_view unit) {
-  has_area_ = true;
-  if (!ParseDouble(radius, &width_)) return Fail(ctx, "ERR need numeric radius");
-  if (width_ < 0) return Fail(ctx, "ERR radius cannot be negative");
-  return UnitArg(ctx, unit, &wanted.unit_m);
-}
-
-bool Query::BoxArg(Context& ctx, Args args) {
-  has_area_ = is_box_ = true;
-  if (!ParseDouble(args[0], &width_)) return Fail(ctx, "ERR need numeric width");
-  if (!ParseDouble(args[1], &height_)) return Fail(ctx, "ERR need numeric height");
-  if (width_ < 0 || height_ < 0) return Fail(ctx, "ERR height or width cannot be negative");
-  return UnitArg(ctx, args[2], &wanted.unit_m);
-}
-
-bool Query::PolygonArg(Context& ctx, Args args) {
-  from_ = From::kPolygon;
-  has_area_ = true;
-  int64_t count = 0;
-  if (!ParseInt64(args[0], &count)) return Fail(ctx, "ERR invalid number of vertices");
-  if (count < 3 || std::cmp_greater(count, (args.size() - 1) / 2)) {
-    return Fail(ctx, "ERR GEOSEARCH BYPOLYGON must have at least 3 vertices");
-  }
-  vertices_.resize(static_cast<size_t>(count));
-  for (size_t i = 0; i < vertices_.size(); ++i) {
-    if (!PlaceArg(ctx, args[1 + 2 * i], args[2 + 2 * i], &vertices_[i])) return false;
-  }
-  return true;
-}
-
-bool Query::ParseCount(Context& ctx, std::string_view text) {
-  int64_t count = 0;
-  if (!IntArg(ctx, text, &count)) return false;
-  if (count <= 0) return Fail(ctx, "ERR COUNT must be > 0");
-  wanted.count = static_cast<size_t>(count);
-  return true;
-}
-
-// The options of GEOSEARCH alone.
-bool Query::ParseSearchOption(Context& ctx, bool may_store, size_t* at) {
-  const std::string_view option = ctx.args[*at];
-  const Args values = ctx.args.subspan(*at + 1);
-  if (may_store && EqualsIgnoreCase(option, "storedist")) {
-    stores_distance = true;
-    return true;
-  }
-  if (from_ == From::kPolygon) return Fail(ctx, kSyntaxError);
-  if (EqualsIgnoreCase(option, "frommember") && !values.empty() && from_ != From::kPlace) {
-    *at += 1;
-    return MemberArg(ctx, values[0]);
-  }
-  if (EqualsIgnoreCase(option, "fromlonlat") && values.size() >= 2 && from_ != From::kMember) {
-    *at += 2;
-    from_ = From::kPlace;
-    return PlaceArg(ctx, values[0], values[1], &center_);
-  }
-  if (EqualsIgnoreCase(option, "byradius") && values.size() >= 2 && !is_box_) {
-    *at += 2;
-    return RadiusArg(ctx, values[0], values[1]);
-  }
-  if (EqualsIgnoreCase(option, "bybox") && values.size() >= 3 && (is_box_ || !has_area_)) {
-    *at += 3;
-    return BoxArg(ctx, values);
-  }
-  if (!EqualsIgnoreCase(option, "bypolygon") || values.size() < 2 || has_area_ ||
-      from_ != From::kNowhere) {
-    return Fail(ctx, kSyntaxError);
-  }
-  const bool valid = PolygonArg(ctx, values);
-  *at += 1 + 2 * vertices_.size();
-  return valid;
-}
-
-// Reads the option at *at, and leaves *at at its last argument.
-bool Query::ParseOption(Context& ctx, Form form, bool may_store, size_t* at) {
-  const std::string_view option = ctx.args[*at];
-  const bool has_value = *at + 1 < ctx.args.size();
-  if (EqualsIgnoreCase(option, "withdist")) {
-    wanted.distance = true;
-  } else if (EqualsIgnoreCase(option, "withhash")) {
-    wanted.score = true;
-  } else if (EqualsIgnoreCase(option, "withcoord")) {
-    wanted.place = true;
-  } else if (EqualsIgnoreCase(option, "any")) {
-    wanted.any = true;
-  } else if (EqualsIgnoreCase(option, "asc")) {
-    wanted.order = Order::kNearestFirst;
-  } else if (EqualsIgnoreCase(option, "desc")) {
-    wanted.order = Order::kFarthestFirst;
-  } else if (EqualsIgnoreCase(option, "count") && has_value) {
-    return ParseCount(ctx, ctx.args[++*at]);
-  } else if (form == Form::kSearch) {
-    return ParseSearchOption(ctx, may_store, at);
-  } else if (may_store && has_value &&
-             (EqualsIgnoreCase(option, "store") || EqualsIgnoreCase(option, "storedist"))) {
-    stores = true;
-    stores_distance = EqualsIgnoreCase(option, "storedist");
-    target = ctx.args[++*at];
+Query::Query(ArgParser& parser, Form form, bool may_store, const Object* source)
+    : parser_(parser), form_(form), source_(source) {
+  if (form == Form::kSearch) {
+    target = may_store ? 1 : 0;
+  } else if (form == Form::kRadius) {
+    ParsePlace();
+    ParseRadius();
   } else {
-    return Fail(ctx, kSyntaxError);
+    ParseMember();
+    has_area_ = true;
+    // Redis ignores a malformed radius if the key is missing.
+    source != nullptr ? ParseRadius() : void(parser.Take(2));
   }
-  return true;
-}
-
-bool Query::Check(Context& ctx, Form form) {
-  const std::string name(UpToNul(ctx.args[0]));
-  if (stores && (wanted.distance || wanted.score || wanted.place)) {
-    return Fail(ctx, std::string(form == Form::kSearch ? "ERR GEOSEARCHSTORE"
-                                                       : "ERR STORE option in GEORADIUS") +
-                         " is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
+  while (!parser.done()) {
+    const bool known = EatCommonOption() || (may_store && EatStoreOption()) ||
+                       (form == Form::kSearch && EatAreaOption());
+    if (!known) parser.Reject();
   }
-  if (from_ == From::kNowhere) {
-    return Fail(ctx, "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for " + name);
-  }
-  if (!has_area_) {
-    return Fail(ctx,
-                "ERR exactly one of BYRADIUS, BYBOX and BYPOLYGON can be specified for " + name);
-  }
-  if (wanted.any && wanted.count == 0) {
-    return Fail(ctx, "ERR the ANY argument requires COUNT argument");
-  }
-  // The nearest ones are wanted, unless any will do.
+  // COUNT without ANY asks for the nearest members.
   if (wanted.count != 0 && !wanted.any && wanted.order == Order::kAsFound) {
     wanted.order = Order::kNearestFirst;
   }
+}
+
+bool Query::EatCommonOption() {
+  static constexpr Keyword<Order> kOrders[] = {{"asc", Order::kNearestFirst},
+                                               {"desc", Order::kFarthestFirst}};
+  if (const std::optional<Order> order = parser_.Eat(kOrders)) {
+    wanted.order = *order;
+    return true;
+  }
+  if (parser_.Eat("count", 1)) {
+    const int64_t count = parser_.Int();
+    parser_.Require(count > 0, "ERR COUNT must be > 0");
+    wanted.count = static_cast<size_t>(count);
+    return true;
+  }
+  return parser_.EatFlag("withdist", &wanted.distance) ||
+         parser_.EatFlag("withhash", &wanted.score) ||
+         parser_.EatFlag("withcoord", &wanted.place) || parser_.EatFlag("any", &wanted.any);
+}
+
+bool Query::EatStoreOption() {
+  if (form_ == Form::kSearch) return parser_.EatFlag("storedist", &stores_distance);
+  static constexpr Keyword<bool> kStoresDistance[] = {{"store", false}, {"storedist", true}};
+  const std::optional<bool> distance = parser_.Eat(kStoresDistance, 1);
+  if (!distance) return false;
+  stores_distance = *distance;
+  target = parser_.position();
+  parser_.Next();
   return true;
 }
 
-bool Query::Parse(Context& ctx, Form form, bool may_store, size_t source_at) {
-  if (!FindOfType(ctx, ctx.args[source_at], Type::kZset, &source)) return false;
-  size_t at = source_at + 1;
-  if (form == Form::kSearch) {
-    stores = may_store;
-    if (stores) target = ctx.args[1];
-  } else if (form == Form::kRadius) {
-    from_ = From::kPlace;
-    if (!PlaceArg(ctx, ctx.args[2], ctx.args[3], &center_) ||
-        !RadiusArg(ctx, ctx.args[4], ctx.args[5])) {
-      return false;
-    }
-    at = 6;
+bool Query::EatAreaOption() {
+  if (from_ == From::kPolygon) return false;
+  if (from_ != From::kPlace && parser_.Eat("frommember", 1)) {
+    ParseMember();
+  } else if (from_ != From::kMember && parser_.Eat("fromlonlat", 2)) {
+    ParsePlace();
+  } else if (!is_box_ && parser_.Eat("byradius", 2)) {
+    ParseRadius();
+  } else if ((is_box_ || !has_area_) && parser_.Eat("bybox", 3)) {
+    ParseBox();
+  } else if (!has_area_ && from_ == From::kNowhere && parser_.Eat("bypolygon", 2)) {
+    ParsePolygon();
   } else {
-    if (!MemberArg(ctx, ctx.args[2])) return false;
-    has_area_ = true;
-    if (source != nullptr && !RadiusArg(ctx, ctx.args[3], ctx.args[4])) return false;
-    at = 5;
+    return false;
   }
-  for (; at < ctx.args.size(); ++at) {
-    if (!ParseOption(ctx, form, may_store, &at)) return false;
+  return true;
+}
+
+void Query::ParseMember() {
+  from_ = From::kMember;
+  const std::string_view member = parser_.Next();
+  if (source_ == nullptr) return;
+  const auto score = ZsetReader(*source_).Score(member);
+  if (!score) return parser_.Fail("ERR member " + std::string(UpToNul(member)) + " does not exist");
+  center_ = PlaceOf(*score);
+}
+
+void Query::ParsePlace() {
+  from_ = From::kPlace;
+  center_ = NextPlace(parser_);
+}
+
+void Query::ParseRadius() {
+  has_area_ = true;
+  width_ = parser_.Double("ERR need numeric radius");
+  parser_.Require(width_ >= 0, "ERR radius cannot be negative");
+  wanted.unit_m = NextUnit(parser_);
+}
+
+void Query::ParseBox() {
+  has_area_ = is_box_ = true;
+  width_ = parser_.Double("ERR need numeric width");
+  height_ = parser_.Double("ERR need numeric height");
+  parser_.Require(width_ >= 0 && height_ >= 0, "ERR height or width cannot be negative");
+  wanted.unit_m = NextUnit(parser_);
+}
+
+void Query::ParsePolygon() {
+  from_ = From::kPolygon;
+  has_area_ = true;
+  const int64_t count = parser_.Int("ERR invalid number of vertices");
+  parser_.Require(count >= 3 && std::cmp_less_equal(count, parser_.rest().size() / 2),
+                  "ERR GEOSEARCH BYPOLYGON must have at least 3 vertices");
+  for (int64_t i = 0; i < count && parser_.ok(); ++i) vertices_.push_back(NextPlace(parser_));
+}
+
+void Query::Validate(std::string_view command) {
+  const auto require_one = [&](bool given, std::string_view options) {
+    if (given) return;
+    parser_.Fail("ERR exactly one of " + std::string(options) + " can be specified for " +
+                 std::string(UpToNul(command)));
+  };
+  if (target != 0 && (wanted.distance || wanted.score || wanted.place)) {
+    parser_.Fail(std::string(form_ == Form::kSearch ? "ERR GEOSEARCHSTORE"
+                                                    : "ERR STORE option in GEORADIUS") +
+                 " is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
   }
-  return Check(ctx, form);
+  require_one(from_ != From::kNowhere, "FROMMEMBER or FROMLONLAT");
+  require_one(has_area_, "BYRADIUS, BYBOX and BYPOLYGON");
+  parser_.Require(!wanted.any || wanted.count != 0, "ERR the ANY argument requires COUNT argument");
 }
 
 // --- commands ---
 
-void StoreMatches(Context& ctx, const Query& query) {
-  std::vector<std::pair<std::string, double>> items;  // copies: they may lie in the target
-  if (query.source != nullptr) {
+void StoreMatches(Context& ctx, const Object* source, const Query& query) {
+  std::vector<std::pair<std::string, double>> items;  // Copies, since the target may be the source.
+  if (source != nullptr) {
     const GeoArea area = query.Area(TrigonometryFor(ctx));
-    if (!AffordsSearch(ctx, ZsetReader(*query.source), area)) return;
+    if (!AffordsSearch(ctx, ZsetReader(*source), area)) return;
     Finder finder(area, query.wanted);
-    SearchCells(ZsetReader(*query.source), area, std::numeric_limits<size_t>::max(), finder,
-                ctx.budget);
+    SearchCells(ZsetReader(*source), area, std::numeric_limits<size_t>::max(), finder, ctx.budget);
     for (const GeoMatch& one : finder.Take(query.wanted)) {
       items.emplace_back(one.member,
                          query.stores_distance ? one.distance_m / query.wanted.unit_m : one.score);
     }
   }
   Spend(ctx.budget, CostOfMembers(items));
-  StoreMembers(ctx, query.target, items);
+  StoreMembers(ctx, ctx.args[query.target], items);
 }
 
 template <Form kForm, bool kMayStore>
 void Search(Context& ctx) {
-  Query query;
-  const bool has_target = kForm == Form::kSearch && kMayStore;  // the first key
-  if (!query.Parse(ctx, kForm, kMayStore, has_target ? 2 : 1)) return;
-  if (query.stores) return StoreMatches(ctx, query);
-  if (query.source == nullptr) return ctx.reply.Array(0);
-  const ZsetReader set(*query.source);
+  const size_t source_at = kForm == Form::kSearch && kMayStore ? 2 : 1;
+  const Object* source = nullptr;
+  if (!FindOfType(ctx, ctx.args[source_at], Type::kZset, &source)) return;
+  ArgParser parser(ctx.args, source_at + 1);
+  Query query(parser, kForm, kMayStore, source);
+  query.Validate(ctx.args[0]);
+  if (!parser.Check(ctx)) return;
+  if (query.target != 0) return StoreMatches(ctx, source, query);
+  if (source == nullptr) return ctx.reply.Array(0);
+  const ZsetReader set(*source);
   const GeoArea area = query.Area(TrigonometryFor(ctx));
   if (!AffordsSearch(ctx, set, area)) return;
   Finder finder(area, query.wanted);
   const size_t steps_max =
       kMaxStepsAtOnce / static_cast<size_t>(1 + area.extra_work() / kElementWork);
-  const bool may_leave = ctx.deferred != nullptr && set.tree() != nullptr;
-  if (!SearchCells(set, area, may_leave ? steps_max : set.size(), finder, ctx.budget)) {
-    return LeaveSearch(ctx, set, area, query.wanted);
+  const bool may_defer = ctx.deferred != nullptr && set.tree() != nullptr;
+  if (!SearchCells(set, area, may_defer ? steps_max : set.size(), finder, ctx.budget)) {
+    return DeferSearch(ctx, set, area, query.wanted);
   }
   ReplyFound(ctx.reply, finder.Take(query.wanted), query.wanted);
 }
 
-// Where GEORADIUS and GEORADIUSBYMEMBER store; 0: they do not. The last option counts.
-int TargetPosition(Args args) {
-  int position = 0;
-  for (size_t i = 5; i + 1 < args.size(); ++i) {
-    if (!EqualsIgnoreCase(args[i], "store") && !EqualsIgnoreCase(args[i], "storedist")) continue;
-    position = static_cast<int>(++i);
-  }
-  return position;
-}
-
+template <Form kForm>
 bool FindRadiusKeys(Args args, std::vector<int>* positions) {
+  ArgParser parser(args, 2);
+  const Query query(parser, kForm, /*may_store=*/true, /*source=*/nullptr);
   positions->push_back(1);
-  if (const int target = TargetPosition(args); target != 0) positions->push_back(target);
+  if (query.target != 0) positions->push_back(static_cast<int>(query.target));
   return true;
 }
 
@@ -590,7 +940,7 @@ constexpr CommandSpec kGeoCommands[] = {
     Spec("geoadd", Geoadd, -5, kWrite | kDenyOom | kCheap, kUpdatesKey,
          {"key [NX | XX] [CH] (longitude latitude member)...", "3.2.0", "O(log(N)) for each member",
           "Adds members with their places to a sorted set, or moves them."},
-         {.no_op = {GeoaddChangesNothing}, .events = {'z', "zadd"}}),
+         {.no_op = {GeoaddChangesNothing}, .events = {'z'}}),
     Spec("geopos", Geopos, -2, kReadOnly, kReadsKey,
          {"key [member...]", "3.2.0", kPerMember,
           "Returns the longitudes and latitudes of members."},
@@ -624,7 +974,7 @@ constexpr CommandSpec kGeoCommands[] = {
           .cost = MeteredCost}),
     Spec("georadius", Search<Form::kRadius, true>, -6,
          kWrite | kDenyOom | kMovableKeys | kWritesIfStored,
-         {.keys = {1, 1, 1}, .key_specs = kRadiusKeys, .find_keys = FindRadiusKeys},
+         {.keys = {1, 1, 1}, .key_specs = kRadiusKeys, .find_keys = FindRadiusKeys<Form::kRadius>},
          {"key longitude latitude radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] "
           "[COUNT count [ANY]] [ASC | DESC] [STORE key | STOREDIST key]",
           "3.2.0", kGeoSearchCost, kAroundPlace},
@@ -634,7 +984,9 @@ constexpr CommandSpec kGeoCommands[] = {
           .cost = MeteredCost}),
     Spec("georadiusbymember", Search<Form::kRadiusByMember, true>, -5,
          kWrite | kDenyOom | kMovableKeys | kWritesIfStored,
-         {.keys = {1, 1, 1}, .key_specs = kRadiusByMemberKeys, .find_keys = FindRadiusKeys},
+         {.keys = {1, 1, 1},
+          .key_specs = kRadiusByMemberKeys,
+          .find_keys = FindRadiusKeys<Form::kRadiusByMember>},
          {"key member radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count "
           "[ANY]] [ASC | DESC] [STORE key | STOREDIST key]",
           "3.2.0", kGeoSearchCost, kAroundMember},

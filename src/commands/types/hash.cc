@@ -20,13 +20,13 @@
 #include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
+#include "commands/core/deferred_reply.h"
 #include "commands/core/expiry_args.h"
 #include "commands/core/key_events.h"
-#include "commands/core/large_reply.h"
 #include "commands/core/scan_options.h"
 #include "commands/core/spec.h"
+#include "commands/types/collection.h"
 #include "commands/types/effects.h"
-#include "commands/types/random_fields.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/types/hash_value.h"
 #include "keyspace/types/value_cursor.h"
@@ -132,6 +132,16 @@ void Hincrbyfloat(Context& ctx) {
   ctx.reply.Bulk(text);
 }
 
+// Replicas get the result, because their floating-point arithmetic may differ.
+void EffectOfHincrbyfloat(const AppliedCommand& done, EffectWriter& out) {
+  const std::string_view field = done.args()[2];
+  const LiveHash hash(done.db, *done.object());
+  const auto value = hash.Get(field);
+  if (!value) return;
+  if (hash.GetExpiry(field) == kNoExpiry) return out.Add({"hset", done.key(), field, *value});
+  out.Add({"hsetex", done.key(), "KEEPTTL", "FIELDS", "1", field, *value});
+}
+
 // --- reads ---
 
 bool FindHash(Context& ctx, const Object** object) {
@@ -216,7 +226,7 @@ void Hkeys(Context& ctx) { ReplyAll(ctx, true, false); }
 void Hvals(Context& ctx) { ReplyAll(ctx, false, true); }
 void Hgetall(Context& ctx) { ReplyAll(ctx, true, true); }
 
-// Calls pick(reply, fields), at once or behind the lock. It makes `count` picks.
+// Calls pick(reply, fields), which makes `count` picks. Defers the call if it is slow.
 template <typename Pick>
 void PickFields(Context& ctx, const Object& object, int64_t count, Pick pick) {
   const bool is_slow = AreManyPicks(object, HashReader(object).size(), count) ||
@@ -244,25 +254,20 @@ void HrandfieldOne(Context& ctx) {
 
 void Hrandfield(Context& ctx) {
   if (ctx.args.size() == 2) return HrandfieldOne(ctx);
-  constexpr int64_t kMax = std::numeric_limits<int64_t>::max();
-  int64_t count = 0;
-  if (!RangeArg(ctx, ctx.args[2], -kMax, kMax, &count)) return;
-  const bool with_values = ctx.args.size() == 4;
-  if (ctx.args.size() > 4 || (with_values && !EqualsIgnoreCase(ctx.args[3], "withvalues"))) {
-    return ctx.reply.Error(kSyntaxError);
-  }
-  if (with_values && (count < -kMax / 2 || count > kMax / 2)) {
-    return ctx.reply.Error("ERR value is out of range");
-  }
+  ArgParser parser(ctx.args, 2);
+  const auto [count, with_values] = ParseRandomPicks(parser, "withvalues");
+  if (!parser.Check(ctx)) return;
   const Object* object = nullptr;
   if (!FindHash(ctx, &object)) return;
   if (object == nullptr || count == 0) return ctx.reply.Array(0);
-  PickFields(ctx, *object, count, [=, seed = ctx.seed](ReplyWriter& reply, const auto& hash) {
-    FieldPicker(reply, hash, seed, with_values).Pick(count);
-  });
+  PickFields(
+      ctx, *object, count,
+      [picks = count, values = with_values, seed = ctx.seed](ReplyWriter& reply, const auto& hash) {
+        FieldPicker(reply, hash, seed, values).Pick(picks);
+      });
 }
 
-// The positions that HashReader::Scan visits, in steps.
+// Defers a scan of the same positions that HashReader::Scan would visit.
 void DeferHscan(Context& ctx, const Object& object, const ScanOptions& options) {
   const size_t size = HashReader(object).size();
   const size_t end = options.cursor == 0 ? size : std::min<size_t>(options.cursor, size);
@@ -305,74 +310,62 @@ void Hscan(Context& ctx) {
   DeferHscan(ctx, *object, options);
 }
 
-// --- arguments that name fields ---
-//
-// Reads the arguments of the commands that name fields as "FIELDS numfields field ...". A function that returns
-// bool has written the error reply when it returns false.
+// --- arguments of the form "FIELDS numfields field..." ---
 
 constexpr std::string_view kWrongFieldCount =
     "ERR numfields should be greater than 0 and match the provided number of fields";
 
-// Takes some options of a call. Returns the text of an error, or an empty string.
+// Parses some of a call's options. Returns the text of an error, or an empty string.
 using OptionParser = FunctionRef<std::string(Args options)>;
 
-// Holds the options of HSETEX or HGETEX.
+// The options of HSETEX or HGETEX.
 struct FieldOptions {
   // Adds options to those of earlier calls. Returns the text of an error, or an empty string.
   [[nodiscard]] std::string Parse(Args options);
 
   bool of_hsetex = false;
-  // Each of these holds one of the listed words in lower case, or is empty.
-  std::string_view key_condition = {};    // NX, XX
-  std::string_view field_condition = {};  // FNX, FXX
-  std::string_view expiry = {};           // EX, PX, EXAT, PXAT, KEEPTTL, PERSIST
-  std::optional<std::string_view> time = {};
-  ExpireUnit unit = {};
+  std::optional<bool> key_must_exist = {};     // NX, XX
+  std::optional<bool> fields_must_exist = {};  // FNX, FXX
+  ExpiryOption expiry = {};
 };
 
-bool RefuseFields(Context& ctx, std::string_view error) {
-  ctx.reply.Error(error);
-  return false;
-}
-
-// Sets *chosen to the word that the option is. Returns false if it is none of them, or if another one was chosen.
-bool ChooseWord(std::string_view option, std::initializer_list<std::string_view> words,
-                std::string_view* chosen) {
-  for (const std::string_view word : words) {
-    if (!EqualsIgnoreCase(option, word) || (!chosen->empty() && *chosen != word)) continue;
-    *chosen = word;
-    return true;
+std::string FieldOptions::Parse(Args options) {
+  static constexpr Keyword<bool> kKeyConditions[] = {{"nx", false}, {"xx", true}};
+  static constexpr Keyword<bool> kFieldConditions[] = {{"fnx", false}, {"fxx", true}};
+  ArgParser parser(options, 0);
+  while (parser.More()) {
+    if (expiry.Eat(parser, of_hsetex ? "keepttl" : "persist")) continue;
+    parser.Require(of_hsetex && (parser.EatExclusive(kKeyConditions, &key_must_exist) ||
+                                 parser.EatExclusive(kFieldConditions, &fields_must_exist)));
   }
-  return false;
+  return parser.error();
 }
 
-// Reads a call whose options start at args[begin]. As in Redis 8, they may also follow the fields. Each field
-// takes `width` arguments, all of which go into *fields.
+// Parses a call whose options start at args[begin]. As in Redis 8, they may also follow the fields.
+// Each field takes `width` arguments, all of which go into *fields.
 bool FieldsWithOptions(Context& ctx, size_t begin, size_t width, OptionParser parse, Args* fields) {
-  const Args args = ctx.args;
-  size_t at = begin;
-  while (at + 1 < args.size() && !EqualsIgnoreCase(args[at], "fields")) ++at;
-  if (at + 1 >= args.size()) return RefuseFields(ctx, kWrongFieldCount);
-  const std::string error = parse(args.subspan(begin, at - begin));
-  if (!error.empty()) return RefuseFields(ctx, error);
-  int64_t count = 0;
-  if (!IntArg(ctx, args[at + 1], &count)) return false;
-  const Args rest = args.subspan(at + 2);
-  if (count <= 0 || std::cmp_greater(count, rest.size() / width)) {
-    return RefuseFields(ctx, kWrongFieldCount);
-  }
-  *fields = rest.first(static_cast<size_t>(count) * width);
-  // Valkey takes all that follows for surplus fields.
-  return parse(rest.subspan(fields->size())).empty() || RefuseFields(ctx, kWrongFieldCount);
+  ArgParser parser(ctx.args, begin);
+  size_t options = 0;
+  for (; !parser.done() && !parser.Eat("fields", 1); ++options) parser.Next();
+  parser.Require(!parser.done(), kWrongFieldCount);
+  parser.Fail(parse(ctx.args.subspan(begin, options)));
+  const int64_t count = parser.Int();
+  parser.Require(count > 0 && std::cmp_less_equal(count, parser.rest().size() / width),
+                 kWrongFieldCount);
+  *fields = parser.Take(static_cast<size_t>(count) * width);
+  // Valkey treats everything that follows as surplus fields.
+  parser.Require(parse(parser.rest()).empty(), kWrongFieldCount);
+  return parser.Check(ctx);
 }
 
-// Reads a call without options. `count_error` is the reply if numfields is a wrong number.
+// Parses a call without options. Fails with `count_error` if numfields does not match.
 bool FieldsArg(Context& ctx, std::string_view count_error, Args* fields) {
-  if (!EqualsIgnoreCase(ctx.args[2], "fields")) return RefuseFields(ctx, kSyntaxError);
-  int64_t count = 0;
-  if (!IntArg(ctx, ctx.args[3], &count)) return false;
-  *fields = ctx.args.subspan(4);
-  return std::cmp_equal(count, fields->size()) || RefuseFields(ctx, count_error);
+  ArgParser parser(ctx.args, 2);
+  parser.Require(parser.Eat("fields"));
+  const int64_t count = parser.Int();
+  *fields = parser.rest();
+  parser.Require(std::cmp_equal(count, fields->size()), count_error);
+  return parser.Check(ctx);
 }
 
 // Works like ExpireArg, but accepts 0 and refuses negative numbers.
@@ -381,26 +374,13 @@ bool FieldTimeArg(Context& ctx, std::string_view text, ExpireUnit unit, std::str
   return ExpireArg(ctx, text, unit, /*positive_only=*/text != "0", name, at_ms);
 }
 
-std::string FieldOptions::Parse(Args options) {
-  for (size_t i = 0; i < options.size(); ++i) {
-    const std::string_view option = options[i];
-    if (of_hsetex && (ChooseWord(option, {"nx", "xx"}, &key_condition) ||
-                      ChooseWord(option, {"fnx", "fxx"}, &field_condition))) {
-      continue;
-    }
-    if (ChooseWord(option, {of_hsetex ? "keepttl" : "persist"}, &expiry)) continue;
-    if (++i == options.size() || !ChooseWord(option, {"ex", "px", "exat", "pxat"}, &expiry)) {
-      return std::string(kSyntaxError);
-    }
-    time = options[i];
-    unit = {.seconds = expiry.starts_with('e'), .relative = !expiry.ends_with("at")};
-  }
-  return {};
+bool FieldTimeArg(Context& ctx, const ExpiryOption& expiry, std::string_view name, int64_t* at_ms) {
+  return !expiry.unit || FieldTimeArg(ctx, expiry.time, *expiry.unit, name, at_ms);
 }
 
 // --- expiry of fields ---
 
-// These are the replies for one field.
+// The reply for one field.
 enum FieldResult : int8_t {
   kFieldMissing = -2,
   kFieldWithoutTime = -1,
@@ -409,20 +389,25 @@ enum FieldResult : int8_t {
   kFieldDeleted = 2,
 };
 
-// Tells replicas of "head... FIELDS count args...", or of "head... args..." if `count` is 0.
-void NoteFields(const Context& ctx, std::vector<std::string> head, size_t count, Args args) {
+// Notes the effect "command key options... FIELDS count args...", or "command key args..." if
+// `count` is 0.
+void NoteFields(const Context& ctx, std::string_view command,
+                std::initializer_list<std::string_view> options, size_t count, Args args) {
   if (!WantsEffects(ctx) || args.empty()) return;
-  head.insert(head.begin() + 1, std::string(ctx.args[1]));
-  if (count != 0) head.insert(head.end(), {"FIELDS", std::to_string(count)});
-  head.insert(head.end(), args.begin(), args.end());
-  ctx.db.access().cause->effects->push_back(std::move(head));
+  NoteEffect(ctx, command, ctx.args[1]);
+  ExtendEffect(ctx, {options.begin(), options.size()});
+  const std::string number = std::to_string(count);
+  const std::string_view header[] = {"FIELDS", number};
+  if (count != 0) ExtendEffect(ctx, header);
+  ExtendEffect(ctx, args);
 }
 
 std::string UnixText(const Context& ctx, int64_t at_ms) {
   return std::to_string(ctx.db.access().ToUnixMs(at_ms));
 }
 
-// Gives the fields one time, which may be kNoExpiry or have passed. Calls `report` for each field.
+// Sets the expiry of the fields to `at_ms`, which may be kNoExpiry or in the past. Calls `report`
+// with the result for each field.
 void Retime(Context& ctx, Args fields, int64_t at_ms, const ExpireConditions& conditions,
             FunctionRef<void(FieldResult)> report) {
   const bool deletes = HasPassed(at_ms, ctx.now_ms());
@@ -444,13 +429,14 @@ void Retime(Context& ctx, Args fields, int64_t at_ms, const ExpireConditions& co
   }
   if (deletes) {
     ctx.keyspace.CountExpiredFields(changed.size());
-    AddKeyEvent(ctx, "hexpired");
-    NoteFields(ctx, {"hdel"}, 0, changed);
+    ReportEvents(ctx, {'h', "hexpired"});
+    NoteFields(ctx, "hdel", {}, 0, changed);
   } else if (at_ms == kNoExpiry) {
-    AddKeyEvent(ctx, "hpersist");
-    NoteFields(ctx, {"hpersist"}, changed.size(), changed);
+    ReportEvents(ctx, {'h', "hpersist"});
+    NoteFields(ctx, "hpersist", {}, changed.size(), changed);
   } else {
-    NoteFields(ctx, {"hpexpireat", UnixText(ctx, at_ms)}, changed.size(), changed);
+    ReportEvents(ctx, {'h', "hexpire"});
+    NoteFields(ctx, "hpexpireat", {UnixText(ctx, at_ms)}, changed.size(), changed);
   }
 }
 
@@ -507,7 +493,7 @@ void ReplyNulls(Context& ctx, size_t count) {
   for (size_t i = 0; i < count; ++i) ctx.reply.Null();
 }
 
-// Answers the value of each field and deletes it. Returns the number of deleted fields.
+// Replies with the value of each field and deletes it. Returns the number of deleted fields.
 size_t TakeFields(Context& ctx, Args fields) {
   HashWriter hash(ctx.db, ctx.args[1]);
   std::vector<std::string_view> deleted;
@@ -517,7 +503,7 @@ size_t TakeFields(Context& ctx, Args fields) {
     value ? ctx.reply.Bulk(*value) : ctx.reply.Null();
     if (hash.Delete(field)) deleted.push_back(field);
   }
-  NoteFields(ctx, {"hdel"}, 0, deleted);
+  NoteFields(ctx, "hdel", {}, 0, deleted);
   return deleted.size();
 }
 
@@ -537,10 +523,10 @@ void Hgetex(Context& ctx) {
   int64_t at_ms = kNoExpiry;
   if (!FieldsWithOptions(ctx, 2, 1, parse, &fields)) return;
   if (!FindOfType(ctx, ctx.args[1], Type::kHash, &object)) return;
-  if (options.time && !FieldTimeArg(ctx, *options.time, options.unit, "hgetex", &at_ms)) return;
+  if (!FieldTimeArg(ctx, options.expiry, "hgetex", &at_ms)) return;
   if (object == nullptr) return ReplyNulls(ctx, fields.size());
   if (HasPassed(at_ms, ctx.now_ms())) {
-    AddKeyEvent(ctx, "hexpired");
+    ReportEvents(ctx, {'h', "hexpired"});
     return ctx.keyspace.CountExpiredFields(TakeFields(ctx, fields));
   }
   ctx.reply.Array(fields.size());
@@ -548,7 +534,9 @@ void Hgetex(Context& ctx) {
     const auto value = LiveHash(ctx.db, *object).Get(field);
     value ? ctx.reply.Bulk(*value) : ctx.reply.Null();
   }
-  if (!options.expiry.empty()) Retime(ctx, fields, at_ms, {}, [](FieldResult) {});
+  if (options.expiry.unit || options.expiry.has_keyword) {
+    Retime(ctx, fields, at_ms, {}, [](FieldResult) {});
+  }
 }
 
 // A call can name a large field many times, so all values except the largest must fit the budget.
@@ -566,15 +554,15 @@ Cost ExcessOfHgetex(const Command&, Args args, const keyspace::Db& db) {
 }
 
 bool MeetsFieldCondition(const Context& ctx, const Object* object, Args pairs,
-                         std::string_view condition) {
-  for (size_t i = 0; i < pairs.size() && !condition.empty(); i += 2) {
+                         std::optional<bool> must_exist) {
+  for (size_t i = 0; i < pairs.size() && must_exist; i += 2) {
     const bool exists = object != nullptr && LiveHash(ctx.db, *object).Get(pairs[i]);
-    if (exists != (condition == "fxx")) return false;
+    if (exists != *must_exist) return false;
   }
   return true;
 }
 
-// The fields are set and expire at once, with the events of both.
+// Sets fields whose time has already passed, which raises the events of setting and of expiry.
 void SetExpiredFields(Context& ctx, Args pairs) {
   std::vector<std::string_view> fields;
   for (size_t i = 0; i < pairs.size(); i += 2) fields.push_back(pairs[i]);
@@ -582,8 +570,8 @@ void SetExpiredFields(Context& ctx, Args pairs) {
   for (const std::string_view field : fields) hash.Set(field, "");
   for (const std::string_view field : fields) hash.Delete(field);
   ctx.keyspace.CountExpiredFields(fields.size());
-  AddKeyEvent(ctx, "hexpire hexpired");
-  NoteFields(ctx, {"hdel"}, 0, fields);
+  ReportEvents(ctx, {'h', "hexpire"}, {'h', "hexpired"});
+  NoteFields(ctx, "hdel", {}, 0, fields);
 }
 
 void SetFieldsWithTime(Context& ctx, Args pairs, int64_t at_ms) {
@@ -591,12 +579,12 @@ void SetFieldsWithTime(Context& ctx, Args pairs, int64_t at_ms) {
   for (size_t i = 0; i < pairs.size(); i += 2) hash.Set(pairs[i], pairs[i + 1], at_ms);
   // Servers that lack HSETEX can replicate as long as no field expires.
   if (at_ms == kNoExpiry || !ctx.db.FindNoTouch(ctx.args[1])->has_expiring_fields()) {
-    NoteFields(ctx, {"hset"}, 0, pairs);
+    NoteFields(ctx, "hset", {}, 0, pairs);
   } else if (at_ms == keyspace::kKeepExpiry) {
-    NoteFields(ctx, {"hsetex", "KEEPTTL"}, pairs.size() / 2, pairs);
+    NoteFields(ctx, "hsetex", {"KEEPTTL"}, pairs.size() / 2, pairs);
   } else {
-    AddKeyEvent(ctx, "hexpire");
-    NoteFields(ctx, {"hsetex", "PXAT", UnixText(ctx, at_ms)}, pairs.size() / 2, pairs);
+    ReportEvents(ctx, {'h', "hexpire"});
+    NoteFields(ctx, "hsetex", {"PXAT", UnixText(ctx, at_ms)}, pairs.size() / 2, pairs);
   }
 }
 
@@ -607,12 +595,12 @@ void Hsetex(Context& ctx) {
   const Object* object = nullptr;
   if (!FieldsWithOptions(ctx, 2, 2, parse, &pairs)) return;
   if (!FindOfType(ctx, ctx.args[1], Type::kHash, &object)) return;
-  if (options.key_condition == (object == nullptr ? "xx" : "nx")) return ctx.reply.Integer(0);
-  int64_t at_ms = options.expiry == "keepttl" ? keyspace::kKeepExpiry : kNoExpiry;
-  if (options.time && !FieldTimeArg(ctx, *options.time, options.unit, "hsetex", &at_ms)) return;
-  if (!MeetsFieldCondition(ctx, object, pairs, options.field_condition))
+  if (options.key_must_exist == (object == nullptr)) return ctx.reply.Integer(0);
+  int64_t at_ms = options.expiry.has_keyword ? keyspace::kKeepExpiry : kNoExpiry;
+  if (!FieldTimeArg(ctx, options.expiry, "hsetex", &at_ms)) return;
+  if (!MeetsFieldCondition(ctx, object, pairs, options.fields_must_exist))
     return ctx.reply.Integer(0);
-  if (options.time && at_ms <= ctx.now_ms()) {
+  if (options.expiry.unit && at_ms <= ctx.now_ms()) {
     SetExpiredFields(ctx, pairs);
   } else {
     SetFieldsWithTime(ctx, pairs, at_ms);
@@ -655,7 +643,7 @@ constexpr CommandSpec kHashCommands[] = {
     Spec("hincrbyfloat", Hincrbyfloat, 4, kWrite | kDenyOom | kFast, kReadsAndUpdatesKey,
          {"key field amount", "2.6.0", "O(1)",
           "Adds a decimal fraction to the number in a field; a missing field counts as 0."},
-         {.events = {'h', "hincrbyfloat"}, .effect = effects::HincrByFloat}),
+         {.events = {'h', "hincrbyfloat"}, .effect = EffectOfHincrbyfloat}),
     Spec("hget", Hget, 3, kReadOnly | kFast, kReadsKey,
          {"key field", "2.0.0", "O(1)", "Answers the value of a field of a hash."}),
     Spec("hmget", Hmget, -3, kReadOnly | kFast, kReadsKey,
@@ -689,30 +677,22 @@ constexpr CommandSpec kHashCommands[] = {
     Spec("hexpire", Hexpire, -6, kWrite | kFast, kUpdatesKey,
          {"key seconds [NX | XX | GT | LT] FIELDS numfields field...", "9.0.0",
           "O(N) where N is the number of fields", "Sets the time to live of fields in seconds."},
-         {.no_op = {WithoutKey<Hexpire>},
-          .events = {'h', "hexpire", EventRule::kVaries},
-          .effect = effects::AsNoted}),
+         {.no_op = {WithoutKey<Hexpire>}, .events = {'h'}, .effect = effects::AsNoted}),
     Spec("hpexpire", Hpexpire, -6, kWrite | kFast, kUpdatesKey,
          {"key milliseconds [NX | XX | GT | LT] FIELDS numfields field...", "9.0.0",
           "O(N) where N is the number of fields",
           "Sets the time to live of fields in milliseconds."},
-         {.no_op = {WithoutKey<Hpexpire>},
-          .events = {'h', "hexpire", EventRule::kVaries},
-          .effect = effects::AsNoted}),
+         {.no_op = {WithoutKey<Hpexpire>}, .events = {'h'}, .effect = effects::AsNoted}),
     Spec("hexpireat", Hexpireat, -6, kWrite | kFast, kUpdatesKey,
          {"key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field...", "9.0.0",
           "O(N) where N is the number of fields",
           "Sets when fields expire, in seconds of Unix time."},
-         {.no_op = {WithoutKey<Hexpireat>},
-          .events = {'h', "hexpire", EventRule::kVaries},
-          .effect = effects::AsNoted}),
+         {.no_op = {WithoutKey<Hexpireat>}, .events = {'h'}, .effect = effects::AsNoted}),
     Spec("hpexpireat", Hpexpireat, -6, kWrite | kFast, kUpdatesKey,
          {"key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field...", "9.0.0",
           "O(N) where N is the number of fields",
           "Sets when fields expire, in milliseconds of Unix time."},
-         {.no_op = {WithoutKey<Hpexpireat>},
-          .events = {'h', "hexpire", EventRule::kVaries},
-          .effect = effects::AsNoted}),
+         {.no_op = {WithoutKey<Hpexpireat>}, .events = {'h'}, .effect = effects::AsNoted}),
     Spec("httl", Httl, -5, kReadOnly | kFast, kReadsKey,
          {"key FIELDS numfields field...", "9.0.0", "O(N) where N is the number of fields",
           "Answers the time to live of fields in seconds."}),
@@ -728,16 +708,14 @@ constexpr CommandSpec kHashCommands[] = {
     Spec("hpersist", Hpersist, -5, kWrite | kFast, kUpdatesKey,
          {"key FIELDS numfields field...", "9.0.0", "O(N) where N is the number of fields",
           "Removes the time to live of fields."},
-         {.no_op = {WithoutKey<Hpersist>},
-          .events = {'h', "hpersist", EventRule::kVaries},
-          .effect = effects::AsNoted}),
+         {.no_op = {WithoutKey<Hpersist>}, .events = {'h'}, .effect = effects::AsNoted}),
     Spec("hgetex", Hgetex, -5, kWrite | kFast, kReadsAndUpdatesKey,
          {"key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT "
           "unix-time-milliseconds | PERSIST] FIELDS numfields field...",
           "9.0.0", "O(N) where N is the number of fields",
           "Answers the values of fields, and sets or removes their time to live."},
          {.no_op = {WithoutKey<Hgetex>},
-          .events = {'h', "hexpire", EventRule::kVaries},
+          .events = {'h'},
           .effect = effects::AsNoted,
           .excess = ExcessOfHgetex}),
     Spec("hsetex", Hsetex, -6, kWrite | kDenyOom | kFast, kInsertsIntoKey,

@@ -20,12 +20,12 @@ constexpr char kDense = 0;
 constexpr char kSparse = 1;
 
 constexpr int kIndexBits = 14;
-constexpr int kValueMax = 64 - kIndexBits + 1;  // that an element can ask for
+constexpr int kValueMax = 64 - kIndexBits + 1;  // The most that an element can raise a register to.
 constexpr int kSparseValueMax = 32;
-constexpr int kSparseRunMax = 4;  // of registers that are not 0
+constexpr int kSparseRunMax = 4;  // For registers that are not 0.
 constexpr int kShortZeroRunMax = 64;
 
-// MurmurHash64A, which Redis has chosen, with its seed.
+// MurmurHash64A with the seed that Redis uses.
 uint64_t HashOf(std::string_view bytes) {
   constexpr uint64_t kFactor = 0xc6a4a7935bd1e995;
   const auto mixed = [](uint64_t word) {
@@ -52,7 +52,7 @@ uint64_t HashOf(std::string_view bytes) {
 constexpr size_t kGroupRegisters = 8;
 constexpr size_t kGroupBytes = 6;
 
-// Returns the eight registers as bytes: halves of 24, then 12, then 6 bits move apart.
+// Returns the eight registers as one byte each, by moving groups of 24, 12 and then 6 bits apart.
 uint64_t Spread(const char* group) {
   uint64_t word = 0;
   std::memcpy(&word, group, kGroupBytes);
@@ -77,7 +77,7 @@ void Pack(const HllRegisters& registers, char* group) {
   }
 }
 
-// A register lies in one or two bytes; four of them in three.
+// Locates a register within the three bytes that hold four of them.
 struct DensePlace {
   explicit DensePlace(int index)
       : at(kHllHeaderBytes + static_cast<size_t>(index) / 4 * 3), shift(index % 4 * 6) {}
@@ -102,7 +102,7 @@ struct DensePlace {
 struct Run {
   int value = 0;
   int length = 0;
-  size_t bytes = 0;  // 0: there is none
+  size_t bytes = 0;  // 0 at the end of the value.
 };
 
 Run RunAt(std::string_view value, size_t at) {
@@ -126,7 +126,7 @@ void AppendRun(std::string* out, int value, int length) {
   }
 }
 
-// False: the runs are not those of all registers.
+// Returns false unless the runs cover all registers exactly.
 bool ForEachRun(std::string_view value, FunctionRef<void(int first, const Run&)> visit) {
   int first = 0;
   for (size_t at = kHllHeaderBytes; at < value.size();) {
@@ -141,7 +141,7 @@ bool ForEachRun(std::string_view value, FunctionRef<void(int first, const Run&)>
 
 // --- the estimate: O. Ertl, New cardinality estimation algorithms for HyperLogLog sketches (2017) ---
 
-using Histogram = std::array<int, 64>;  // how many registers have a value
+using Histogram = std::array<int, 64>;  // The number of registers with each value.
 
 double Sigma(double x) {
   if (x == 1) return std::numeric_limits<double>::infinity();
@@ -174,7 +174,7 @@ int64_t Estimate(const Histogram& histogram) {
   for (size_t value = kValueMax - 1; value > 0; --value) sum = (sum + histogram[value]) * 0.5;
   sum += kCount * Sigma(histogram[0] / kCount);
   const double estimate = kAlpha * kCount * kCount / sum;
-  // Registers that somebody has made up: the answer is that of Redis.
+  // Only forged registers get here. The result is that of Redis.
   if (!(estimate < 0x1p63)) return std::numeric_limits<int64_t>::min();
   return std::llround(estimate);
 }
@@ -214,7 +214,7 @@ std::optional<int64_t> CountHll(std::string_view value) {
 }
 
 int64_t CountHll(const HllRegisters& registers) {
-  std::array<Histogram, 4> parts{};  // so that no count waits for the one before
+  std::array<Histogram, 4> parts{};  // Independent counters avoid stalls between increments.
   for (size_t i = 0; i < registers.size(); i += parts.size()) {
     for (size_t j = 0; j < parts.size(); ++j) ++parts[j][registers[i + j]];
   }
@@ -262,11 +262,11 @@ bool WouldRaiseDenseHll(std::string_view value, HllRegister wanted) {
 bool WouldRaiseHll(std::string_view value, HllRegister wanted) {
   if (IsDenseHll(value)) return WouldRaiseDenseHll(value, wanted);
   if (wanted.value > kSparseValueMax) return true;
-  int behind = 0;  // the registers of the runs so far
+  int covered = 0;  // Registers in the runs so far.
   for (size_t at = kHllHeaderBytes;;) {
     const Run run = RunAt(value, at);
-    behind += run.length;
-    if (wanted.index < behind || run.bytes == 0) return run.value < wanted.value;
+    covered += run.length;
+    if (wanted.index < covered || run.bytes == 0) return run.value < wanted.value;
     at += run.bytes;
   }
 }
@@ -332,7 +332,7 @@ HllWriter::Result HllWriter::RaiseSparse(HllRegister wanted) {
   resume_ = before;
   if (run.value >= wanted.value) return Result::kKept;
 
-  std::string parts;  // of the run, around the register
+  std::string parts;  // The run, split around the register.
   AppendRun(&parts, run.value, wanted.index - here.first);
   AppendRun(&parts, wanted.value, 1);
   AppendRun(&parts, run.value, here.first + run.length - 1 - wanted.index);
@@ -347,10 +347,10 @@ HllWriter::Result HllWriter::RaiseSparse(HllRegister wanted) {
   return Result::kRaised;
 }
 
-// Joins neighbours of one value, where Redis does: it takes five looks, from the run before the changed
-// one on, and one after each joint, too.
+// Joins adjacent runs of equal value exactly where Redis does. It makes five attempts, starting at
+// the run before the changed one. A successful join counts as an attempt too.
 void HllWriter::JoinRuns(size_t at) {
-  for (int looks = 0; looks < 5 && at < bytes_.size(); ++looks) {
+  for (int attempts = 0; attempts < 5 && at < bytes_.size(); ++attempts) {
     const Run run = RunAt(bytes_, at);
     const Run next = RunAt(bytes_, at + run.bytes);
     if (run.value == 0 || next.value != run.value || run.length + next.length > kSparseRunMax) {

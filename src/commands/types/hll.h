@@ -1,13 +1,14 @@
-// The value of a HyperLogLog: 16384 registers that estimate how many different elements were added. It is
-// a string, byte for byte as Redis 7.0 has it:
+// A HyperLogLog has 16384 registers, from which it estimates the number of distinct elements. It is
+// stored as a string, byte for byte as in Redis 7.0:
 //
-//   "HYLL"; 1 byte encoding; 3 bytes 0; 8 bytes the number of elements as it was last stored,
-//   little-endian, whose top bit says that it is outdated; the registers.
+//   "HYLL"; 1 byte of encoding; 3 zero bytes; the cached count in 8 bytes, little-endian, whose
+//   top bit marks it as outdated; the registers.
 //
-// Dense (0): 6 bits a register, from the lowest bit of the first byte on. Sparse (1): runs of equal
-// registers, 00nnnnnn (n+1 of 0), 01nnnnnn nnnnnnnn (the same) and 1vvvvvnn (n+1 of v+1).
+// The dense encoding (0) has 6 bits for each register, starting at the lowest bit of the first byte.
+// The sparse encoding (1) has runs of equal registers: 00nnnnnn and 01nnnnnn nnnnnnnn stand for n+1
+// registers with the value 0, and 1vvvvvnn for n+1 registers with the value v+1.
 //
-// The bytes come from clients: every function here takes any bytes that IsHll accepts.
+// Clients can write any bytes, so every function here is safe for all values that IsHll accepts.
 #pragma once
 
 #include <array>
@@ -22,7 +23,7 @@ inline constexpr int kHllRegisterCount = 16384;
 inline constexpr size_t kHllHeaderBytes = 16;
 inline constexpr size_t kHllDenseBytes = kHllHeaderBytes + kHllRegisterCount * 6 / 8;
 
-// A longer value is malformed: no sparse one needs more than two bytes a register.
+// A longer value is malformed, since no sparse encoding needs more than two bytes for a register.
 inline constexpr size_t kHllBytesMax = kHllHeaderBytes + size_t{2} * kHllRegisterCount;
 
 using HllRegisters = std::array<uint8_t, kHllRegisterCount>;
@@ -31,24 +32,27 @@ struct HllRegister {
   int index;
   int value;
 };
-// Returns the register that an element raises, and to which value at least.
+// Returns the register that an element affects, and the least value that it then has.
 HllRegister HllRegisterOf(std::string_view element);
 
-// True for what may be one: its registers can still be malformed.
+// Checks only the header. The registers may still be malformed.
 bool IsHll(std::string_view value);
 bool IsDenseHll(std::string_view value);
-// Returns the estimate: the stored one, if it is not outdated. None: malformed.
+// Returns the estimate, from the cache if that is current. Returns nullopt if the value is
+// malformed.
 std::optional<int64_t> CountHll(std::string_view value);
 int64_t CountHll(const HllRegisters& registers);
-// Raises the registers to those of the value. False: malformed, and some may have been raised.
+// Raises the registers to those of `value`. Returns false if it is malformed, possibly after
+// raising some.
 [[nodiscard]] bool MergeHll(std::string_view value, HllRegisters* registers);
 // Returns the runs of a sparse value as text, for PFDEBUG.
 std::string DescribeHllRuns(std::string_view value);
 
-// Raises a register of a dense value, which has kHllDenseBytes. False: it is not lower.
+// Raises a register of a dense value of kHllDenseBytes. Returns false if it was high enough
+// already.
 bool RaiseDenseHll(char* value, HllRegister wanted);
 bool WouldRaiseDenseHll(std::string_view value, HllRegister wanted);
-// Tells it for any value. Returns true as well if the value is malformed, or would become dense.
+// Accepts both encodings. Also returns true if the value is malformed or would become dense.
 bool WouldRaiseHll(std::string_view value, HllRegister wanted);
 
 // Changes a copy of a value, which is at most kHllBytesMax long. The resulting bytes of a sparse value depend on the
@@ -57,20 +61,20 @@ class HllWriter {
  public:
   enum class Result : uint8_t { kKept, kRaised, kMalformed };
 
-  // Of a new value, if `value` is empty.
+  // Starts a new HyperLogLog if `value` is empty.
   HllWriter(std::string_view value, int64_t sparse_bytes_max);
 
   std::string_view bytes() const { return bytes_; }
   Result Raise(HllRegister wanted);
-  [[nodiscard]] bool MakeDense();  // false: malformed
+  [[nodiscard]] bool MakeDense();  // Returns false if the value is malformed.
   void ReplaceByDense(const HllRegisters& registers);
   void MarkOutdated();
 
  private:
-  // A run of equal registers, and where it lies.
+  // The position of a run of equal registers.
   struct Place {
     size_t at = kHllHeaderBytes;
-    int first = 0;  // register
+    int first = 0;  // Index of its first register.
   };
 
   Result RaiseSparse(HllRegister wanted);
@@ -78,7 +82,7 @@ class HllWriter {
 
   std::string bytes_;
   const size_t sparse_bytes_max_;
-  Place resume_;  // a run that begins there: registers behind it are looked for from it on
+  Place resume_;  // A run from which the search for a later register can start.
 };
 
 }  // namespace kiwi::commands

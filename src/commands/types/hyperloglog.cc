@@ -1,7 +1,7 @@
-// HyperLogLogs: PFADD, PFCOUNT, PFMERGE, and two commands for tests.
+// The commands of HyperLogLogs.
 //
-// PFCOUNT is a read and stores nothing, while Redis keeps the answer for one key in the key's value. So
-// bytes 8 to 15 of a value can differ from those in Redis.
+// PFCOUNT is a read and stores nothing, while Redis caches its result in the value. So bytes 8 to
+// 15 of a value can differ from those in Redis.
 #include <algorithm>
 #include <cmath>
 #include <memory>
@@ -13,8 +13,7 @@
 #include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
-#include "commands/core/growth.h"
-#include "commands/core/large_reply.h"
+#include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
 #include "commands/types/hll.h"
 #include "keyspace/blob.h"
@@ -31,12 +30,13 @@ using protocol::ReplyWriter;
 
 constexpr std::string_view kMalformed = "INVALIDOBJ Corrupted HLL object detected";
 
-// True: *object is null, or *value holds its bytes.
+// Sets *object to null if the key is missing, and otherwise *value to its bytes. Returns false
+// after replying with an error.
 bool FindHll(Context& ctx, std::string_view key, const Object** object, std::string_view* value) {
   if (!FindOfType(ctx, key, Type::kString, object)) return false;
   *value = {};
   if (*object == nullptr) return true;
-  StringScratch scratch;  // digits are no HyperLogLog
+  StringScratch scratch;  // Only integers use it, and those are refused below.
   *value = StringBytes(**object, scratch);
   if (IsHll(*value) && value->size() <= kHllBytesMax) return true;
   ctx.reply.Error(IsHll(*value) ? kMalformed
@@ -48,7 +48,7 @@ HllWriter WriterOf(const Context& ctx, std::string_view value) {
   return {value, ctx.keyspace.options().hll_sparse_max_bytes};
 }
 
-// Stores what the writer has made of the key's value.
+// Stores the writer's value, and keeps the time to live.
 void Store(Context& ctx, std::string_view key, const Object* old, const HllWriter& hll) {
   const std::string_view bytes = hll.bytes();
   StringBuild(ctx.db, key, bytes.size(), old == nullptr ? kNoExpiry : old->expire_at_ms(),
@@ -74,7 +74,7 @@ void Pfadd(Context& ctx) {
   std::string_view value;
   if (!FindHll(ctx, ctx.args[1], &object, &value)) return;
   if (IsDenseHll(value)) return ctx.reply.Integer(AddToDense(ctx, value));
-  // Each element is searched for in the sparse value.
+  // Each element needs a linear search in the sparse value.
   if (ctx.script != nullptr)
     Spend(ctx.budget, {.work = static_cast<int64_t>(ctx.args.size() * value.size() / 8)});
   HllWriter hll = WriterOf(ctx, value);
@@ -123,7 +123,7 @@ void CountLater(Context& ctx) {
     if (!FindHll(ctx, key, &object, &value)) return;
     if (object != nullptr) objects.push_back(object);
   }
-  // A key that is named a thousand times is held once.
+  // A key that is named many times is held only once.
   std::sort(objects.begin(), objects.end());
   objects.erase(std::unique(objects.begin(), objects.end()), objects.end());
   const auto values = std::make_shared<std::vector<HeldString>>();
@@ -135,7 +135,7 @@ void CountLater(Context& ctx) {
   ctx.deferred->Add(ctx.reply, 0, [values](ReplyWriter& reply) {
     HllRegisters registers{};
     for (HeldString& held : *values) {
-      HeldString value = std::move(held);  // its memory is given back before the next one
+      HeldString value = std::move(held);  // Frees its memory before the next value.
       if (!MergeHll(value.Bytes(), &registers)) {
         reply.Error(kMalformed);
         return true;
@@ -197,7 +197,7 @@ void Pfmerge(Context& ctx) {
 
 // --- for tests ---
 
-// True: the value at args[2] is dense now.
+// Converts the value at args[2] to the dense encoding. Returns false after replying with an error.
 bool MakeDense(Context& ctx, const Object* object, std::string_view value, HllWriter* hll) {
   if (!hll->MakeDense()) {
     ctx.reply.Error(kMalformed);
@@ -233,10 +233,11 @@ void Pfdebug(Context& ctx) {
   }
 }
 
-// Both encodings hold the same registers, and estimate as well as 16384 registers can.
+// Checks that both encodings give the same estimate, and that it is as accurate as 16384 registers
+// allow.
 void Pfselftest(Context& ctx) {
   constexpr int kElements = 100'000;
-  constexpr double kErrorMax = 4 * 0.0081;  // four times the standard error
+  constexpr double kErrorMax = 4 * 0.0081;  // Four times the standard error.
   HllWriter sparse({}, int64_t{1} << 20);
   HllWriter dense({}, 0);
   if (!dense.MakeDense()) return ctx.reply.Error("TESTFAILED no dense value can be made");

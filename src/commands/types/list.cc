@@ -14,12 +14,9 @@
 #include "commands/core/blocking.h"
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
-#include "commands/core/growth.h"
-#include "commands/core/short_calls.h"
 #include "commands/core/spec.h"
+#include "commands/types/collection.h"
 #include "commands/types/effects.h"
-#include "commands/types/pop_args.h"
-#include "commands/types/rank_range.h"
 #include "keyspace/types/list_value.h"
 
 namespace kiwi::commands {
@@ -33,14 +30,13 @@ using keyspace::StringScratch;
 using keyspace::Type;
 using protocol::ReplyWriter;
 
-// LEFT is the first end, RIGHT the last one.
+// "last" means the RIGHT end.
 struct MoveEnds {
   bool from_last = false;
   bool to_last = false;
 };
 
-// Writes the reply with the list: at once, or behind the locks if there is `much` to do, which the list as
-// it is now is kept for.
+// Calls write(list, reply). If there is `much` to do, defers the call with a snapshot of the list.
 template <typename Write>
 void ReplyFromList(Context& ctx, const keyspace::ListReader& list, bool much, size_t bytes,
                    Write write) {
@@ -59,17 +55,16 @@ constexpr KeySpec kMoveKeys[] = {
     {.flags = kKeyRW | kKeyInsert, .begin = 2},
 };
 
-// Returns the cost of comparing so many elements of a list with `text`.
+// Returns the cost of comparing `elements` elements with `text`.
 Cost CostOfSearch(size_t elements, std::string_view text) {
   return {.work = static_cast<int64_t>(elements * (2 + text.size() / 256))};
 }
 
 // --- writes ---
 
-bool SideArg(std::string_view text, bool* last) {
-  *last = EqualsIgnoreCase(text, "right");
-  return *last || EqualsIgnoreCase(text, "left");
-}
+constexpr PopEnds kListEnds = {{"left", false}, {"right", true}};
+
+std::string_view PopName(bool last) { return last ? "rpop" : "lpop"; }
 
 template <bool kLast, bool kMustExist>
 void Push(Context& ctx) {
@@ -188,14 +183,13 @@ void Lrem(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(erased));
 }
 
-// False: the error is written.
-bool MoveEndsArg(Context& ctx, std::string_view from, std::string_view to, MoveEnds* ends) {
-  if (SideArg(from, &ends->from_last) && SideArg(to, &ends->to_last)) return true;
-  ctx.reply.Error(kSyntaxError);
-  return false;
+// Parses the ends of LMOVE and BLMOVE.
+MoveEnds ParseMoveEnds(ArgParser& parser) {
+  return {.from_last = parser.Choose(kListEnds), .to_last = parser.Choose(kListEnds)};
 }
 
-// Moves an element between two lists, or within one, and replies with it. Null: there is no first list.
+// Moves an element between two lists or within one, and replies with it. Replies with null if the
+// source is missing.
 void MoveElement(Context& ctx, std::string_view from, std::string_view to, MoveEnds ends) {
   const Object* source = nullptr;
   if (!FindOfType(ctx, from, Type::kList, &source)) return;
@@ -207,17 +201,19 @@ void MoveElement(Context& ctx, std::string_view from, std::string_view to, MoveE
   size_t position = ends.from_last ? reader.size() - 1 : 0;
   const std::string element(reader.At(position, scratch));
   Spend(ctx.budget, {.work = 2 * CopyWork(element.size())});
+  ReportEvents(ctx, {'l', ends.to_last ? "rpush" : "lpush"});
   {
     ListWriter list(ctx.db, to);
     list.Insert(ends.to_last ? list.size() : 0, element);
   }
-  // Within one list it is there twice now. So the key stays, with its time to live.
+  // Inserting first means that a rotated list never becomes empty, so it keeps its time to live.
   if (from == to && !ends.to_last) ++position;
+  ReportEvents(ctx, {'l', PopName(ends.from_last)});
   ListWriter(ctx.db, from).Erase(position, position + 1);
   ctx.reply.Bulk(element);
 }
 
-// Pops from the first of the keys that is a list, and replies with its name and the elements.
+// Pops from the first key that exists, and replies with its name and the elements.
 void PopFromFirst(Context& ctx, const PopRequest& request) {
   for (const std::string_view key : request.keys) {
     const Object* object = nullptr;
@@ -226,13 +222,14 @@ void PopFromFirst(Context& ctx, const PopRequest& request) {
     ctx.reply.Array(2);
     ctx.reply.Bulk(key);
     const size_t popped = std::min(request.count, ListReader(*object).size());
-    NoteEffect(ctx, request.last ? "rpop" : "lpop", key, std::to_string(popped));
+    ReportEvents(ctx, {'l', PopName(request.last)});
+    NoteEffect(ctx, PopName(request.last), key, std::to_string(popped));
     return PopMany(ctx, key, *object, request.last, request.count);
   }
   ctx.reply.NullArray();
 }
 
-// As Growth, for a command that moves an element from the list args[1].
+// The Growth of a command that moves an element from the list at args[1].
 uint64_t GrowthOfMove(Args args, const keyspace::Db* db) {
   if (db == nullptr) return kUnknownGrowth;
   const Object* const object = db->FindNoTouch(args[1]);
@@ -245,9 +242,9 @@ uint64_t GrowthOfMove(Args args, const keyspace::Db* db) {
 }
 
 void Lmove(Context& ctx) {
-  MoveEnds ends;
-  if (!MoveEndsArg(ctx, ctx.args[3], ctx.args[4], &ends)) return;
-  MoveElement(ctx, ctx.args[1], ctx.args[2], ends);
+  ArgParser parser(ctx.args, 3);
+  const MoveEnds ends = ParseMoveEnds(parser);
+  if (parser.Check(ctx)) MoveElement(ctx, ctx.args[1], ctx.args[2], ends);
 }
 
 void Rpoplpush(Context& ctx) {
@@ -255,10 +252,9 @@ void Rpoplpush(Context& ctx) {
 }
 
 void Lmpop(Context& ctx) {
-  PopRequest request;
-  const std::string_view error = ParsePopRequest(ctx.args.subspan(1), "left", "right", &request);
-  if (!error.empty()) return ctx.reply.Error(error);
-  PopFromFirst(ctx, request);
+  ArgParser parser(ctx.args, 1);
+  const PopRequest request = ParsePopRequest(parser, kListEnds);
+  if (parser.Check(ctx)) PopFromFirst(ctx, request);
 }
 
 constexpr std::string_view kPushCost = "O(1) for each element";
@@ -320,46 +316,34 @@ void Lrange(Context& ctx) {
 struct PositionSearch {
   std::string text;
   bool reverse = false;
-  uint64_t rank = 1;          // of the first match that counts
-  bool many = false;          // COUNT was given: the reply is an array
-  uint64_t count = 1;         // 0: all
-  uint64_t compared_max = 0;  // 0: all
+  uint64_t rank = 1;          // The first match that counts.
+  bool many = false;          // COUNT was given, so the reply is an array.
+  uint64_t count = 1;         // 0 for all.
+  uint64_t compared_max = 0;  // 0 for all.
 };
 
 bool ParseSearch(Context& ctx, PositionSearch* search) {
-  for (size_t at = 3; at < ctx.args.size(); at += 2) {
-    const std::string_view option = ctx.args[at];
-    const bool has_value = at + 1 < ctx.args.size();
-    int64_t value = 0;
-    if (EqualsIgnoreCase(option, "rank") && has_value) {
-      if (!RangeArg(ctx, ctx.args[at + 1], -INT64_MAX, INT64_MAX, &value)) return false;
-      if (value == 0) {
-        ctx.reply.Error(
-            "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or "
-            "use negative to start from the end of the list");
-        return false;
-      }
-      search->reverse = value < 0;
-      search->rank = static_cast<uint64_t>(value < 0 ? -value : value);
-    } else if (EqualsIgnoreCase(option, "count") && has_value) {
-      if (!ParseInt64(ctx.args[at + 1], &value) || value < 0) {
-        ctx.reply.Error("ERR COUNT can't be negative");
-        return false;
-      }
+  ArgParser parser(ctx.args, 3);
+  while (parser.More()) {
+    if (parser.Eat("rank", 1)) {
+      const int64_t rank = parser.IntBetween(-INT64_MAX, INT64_MAX);
+      parser.Require(
+          rank != 0,
+          "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or "
+          "use negative to start from the end of the list");
+      search->reverse = rank < 0;
+      search->rank = static_cast<uint64_t>(rank < 0 ? -rank : rank);
+    } else if (parser.Eat("count", 1)) {
       search->many = true;
-      search->count = static_cast<uint64_t>(value);
-    } else if (EqualsIgnoreCase(option, "maxlen") && has_value) {
-      if (!ParseInt64(ctx.args[at + 1], &value) || value < 0) {
-        ctx.reply.Error("ERR MAXLEN can't be negative");
-        return false;
-      }
-      search->compared_max = static_cast<uint64_t>(value);
+      search->count = static_cast<uint64_t>(parser.IntAtLeast(0, "ERR COUNT can't be negative"));
+    } else if (parser.Eat("maxlen", 1)) {
+      search->compared_max =
+          static_cast<uint64_t>(parser.IntAtLeast(0, "ERR MAXLEN can't be negative"));
     } else {
-      ctx.reply.Error(kSyntaxError);
-      return false;
+      parser.Reject();
     }
   }
-  return true;
+  return parser.Check(ctx);
 }
 
 void ReplyPositions(const ListReader& list, const PositionSearch& search, Budget* budget,
@@ -404,7 +388,7 @@ void Lpos(Context& ctx) {
                 });
 }
 
-// --- blocking pops, for which the server waits (blocking.h) ---
+// --- blocking pops (core/blocking.h) ---
 
 template <bool kLast>
 void Bpop(Context& ctx) {
@@ -415,41 +399,42 @@ void Bpop(Context& ctx) {
     if (IsMissing(ctx, key, object)) continue;
     ctx.reply.Array(2);
     ctx.reply.Bulk(key);
+    NoteEffect(ctx, PopName(kLast), key);
     return PopElement(ctx, key, kLast);
   }
   ctx.reply.NullArray();
 }
 
 void Blmove(Context& ctx) {
-  MoveEnds ends;
-  if (!MoveEndsArg(ctx, ctx.args[3], ctx.args[4], &ends) || !TimeoutArg(ctx, ctx.args[5])) return;
+  ArgParser parser(ctx.args, 3);
+  const MoveEnds ends = ParseMoveEnds(parser);
+  NextTimeoutMs(parser);
+  if (!parser.Check(ctx)) return;
+  NoteEffect(ctx, "lmove", ctx.args[1], ctx.args[2], ctx.args[3], ctx.args[4]);
   MoveElement(ctx, ctx.args[1], ctx.args[2], ends);
 }
 
 void Brpoplpush(Context& ctx) {
   if (!TimeoutArg(ctx, ctx.args[3])) return;
-  MoveElement(ctx, ctx.args[1], ctx.args[2], {.from_last = true, .to_last = false});
+  NoteEffect(ctx, "rpoplpush", ctx.args[1], ctx.args[2]);
+  Rpoplpush(ctx);
 }
 
 void Blmpop(Context& ctx) {
-  PopRequest request;
-  const std::string_view error = ParsePopRequest(ctx.args.subspan(2), "left", "right", &request);
-  if (!error.empty()) return ctx.reply.Error(error);
-  if (!TimeoutArg(ctx, ctx.args[1])) return;
-  PopFromFirst(ctx, request);
+  ArgParser parser(ctx.args, 2);
+  const PopRequest request = ParsePopRequest(parser, kListEnds);
+  if (parser.Check(ctx) && TimeoutArg(ctx, ctx.args[1])) PopFromFirst(ctx, request);
 }
 
-// The first list decides: as long as there is none, the second is not looked at.
+// Only the source matters. The target is not checked while the source is missing.
 bool ReadyToMove(Args args, const Db& db) {
-  const auto is_side = [](std::string_view text) {
-    return EqualsIgnoreCase(text, "left") || EqualsIgnoreCase(text, "right");
-  };
-  int64_t timeout_ms = 0;
-  return db.FindNoTouch(args[1]) != nullptr || !ParseTimeout(args.back(), &timeout_ms).empty() ||
-         (args.size() == 6 && (!is_side(args[3]) || !is_side(args[4])));
+  ArgParser parser(args, 3);
+  if (parser.rest().size() > 1) ParseMoveEnds(parser);
+  NextTimeoutMs(parser);
+  return !parser.ok() || db.FindNoTouch(args[1]) != nullptr;
 }
 
-bool BlmpopReady(Args args, const Db& db) { return ReadyOfRequest(args, db, "left", "right"); }
+bool BlmpopReady(Args args, const Db& db) { return ReadyOfRequest(args, db, kListEnds); }
 
 size_t Elements(const Object& list, std::string_view /*queue*/) {
   return keyspace::ListReader(list).size();
@@ -516,7 +501,7 @@ constexpr CommandSpec kListCommands[] = {
           "Moves an element from one end of a list to an end of another, and returns it."},
          {.growth = GrowthOfMove,
           .no_op = {WithoutKey<Lmove>},
-          .events = {'l', "", EventRule::kPushes},
+          .events = {'l'},
           .cost = MeteredCost}),
     Spec("rpoplpush", Rpoplpush, 3, kWrite | kDenyOom | kCheap,
          {.keys = {1, 2, 1}, .key_specs = kMoveKeys},
@@ -524,14 +509,14 @@ constexpr CommandSpec kListCommands[] = {
           "Moves the last element of a list to the front of another, and returns it."},
          {.growth = GrowthOfMove,
           .no_op = {WithoutKey<Rpoplpush>},
-          .events = {'l', "", EventRule::kPushes},
+          .events = {'l'},
           .cost = MeteredCost}),
     Spec("lmpop", Lmpop, -4, kWrite | kMovableKeys,
          {.key_specs = kLmpopKeys, .find_keys = FindNumberedKeys},
          {"numkeys key... (LEFT | RIGHT) [COUNT count]", "7.0.0",
           "O(K+N) where K is the number of keys and N that of elements returned",
           "Removes elements from the first list that exists and returns them."},
-         {.events = {'l', "", EventRule::kPopsSide}, .effect = effects::AsNoted, .cost = NoCost}),
+         {.events = {'l'}, .effect = effects::AsNoted, .cost = NoCost}),
     Spec("llen", Llen, 2, kReadOnly | kFast, kInspectsKey,
          {"key", "1.0.0", "O(1)", "Returns the length of a list."}),
     Spec("lindex", Lindex, 3, kReadOnly, kReadsKey,
@@ -539,7 +524,7 @@ constexpr CommandSpec kListCommands[] = {
     Spec("lrange", Lrange, 4, kReadOnly | kCheap, kReadsKey,
          {"key start stop", "1.0.0", "O(N) where N is the number of elements returned",
           "Returns the elements of a range."},
-         {.is_short = AsksForFewRanks}),
+         {.is_short = NamesFewRanks}),
     Spec("lpos", Lpos, -3, kReadOnly, kReadsKey,
          {"key element [RANK rank] [COUNT count] [MAXLEN length]", "6.0.6",
           "O(N) where N is the number of elements compared",
@@ -549,20 +534,20 @@ constexpr CommandSpec kListCommands[] = {
          {.keys = {1, -2, 1}, .key_flags = kPopFlags},
          {"key... timeout", "2.0.0", "O(K) where K is the number of keys",
           "Removes the first element of a list and returns it; waits for one."},
-         {.blocking = &kPops, .events = {'l', "lpop"}, .effect = effects::PopUnblocked}),
+         {.blocking = &kPops, .events = {'l', "lpop"}, .effect = effects::AsNoted}),
     Spec("brpop", Bpop<true>, -3, kWrite | kBlocking | kCheap,
          {.keys = {1, -2, 1}, .key_flags = kPopFlags},
          {"key... timeout", "2.0.0", "O(K) where K is the number of keys",
           "Removes the last element of a list and returns it; waits for one."},
-         {.blocking = &kPops, .events = {'l', "rpop"}, .effect = effects::PopUnblocked}),
+         {.blocking = &kPops, .events = {'l', "rpop"}, .effect = effects::AsNoted}),
     Spec("blmove", Blmove, 6, kWrite | kDenyOom | kBlocking | kCheap,
          {.keys = {1, 2, 1}, .key_specs = kMoveKeys},
          {"source destination (LEFT | RIGHT) (LEFT | RIGHT) timeout", "6.2.0", "O(1)",
           "Moves an element between two lists and returns it; waits for one."},
          {.growth = GrowthOfMove,
           .blocking = &kMoves,
-          .events = {'l', "", EventRule::kPushes},
-          .effect = effects::MoveUnblocked,
+          .events = {'l'},
+          .effect = effects::AsNoted,
           .cost = MeteredCost}),
     Spec("brpoplpush", Brpoplpush, 4, kWrite | kDenyOom | kBlocking | kCheap,
          {.keys = {1, 2, 1}, .key_specs = kMoveKeys},
@@ -570,18 +555,15 @@ constexpr CommandSpec kListCommands[] = {
           "Moves the last element of a list to the front of another; waits for one."},
          {.growth = GrowthOfMove,
           .blocking = &kMoves,
-          .events = {'l', "", EventRule::kPushes},
-          .effect = effects::MoveUnblocked,
+          .events = {'l'},
+          .effect = effects::AsNoted,
           .cost = MeteredCost}),
     Spec("blmpop", Blmpop, -5, kWrite | kBlocking | kMovableKeys,
          {.key_specs = kBlmpopKeys, .find_keys = FindNumberedKeysAfterFirst},
          {"timeout numkeys key... (LEFT | RIGHT) [COUNT count]", "7.0.0",
           "O(K+N) where K is the number of keys and N that of elements returned",
           "Removes elements from the first list that exists; waits for one."},
-         {.blocking = &kPopsMany,
-          .events = {'l', "", EventRule::kPopsSide},
-          .effect = effects::AsNoted,
-          .cost = NoCost}),
+         {.blocking = &kPopsMany, .events = {'l'}, .effect = effects::AsNoted, .cost = NoCost}),
 };
 
 }  // namespace

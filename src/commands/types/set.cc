@@ -11,13 +11,11 @@
 #include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
-#include "commands/core/growth.h"
-#include "commands/core/large_reply.h"
+#include "commands/core/deferred_reply.h"
 #include "commands/core/scan_options.h"
 #include "commands/core/spec.h"
+#include "commands/types/collection.h"
 #include "commands/types/effects.h"
-#include "commands/types/member_table.h"
-#include "commands/types/random_fields.h"
 #include "keyspace/types/set_value.h"
 #include "keyspace/types/value_cursor.h"
 
@@ -46,7 +44,7 @@ void Sadd(Context& ctx) {
   ctx.reply.Integer(added);
 }
 
-// SADD changes nothing if all members are there, SREM if none is.
+// SADD is a no-op if all members exist, and SREM if none does.
 template <bool kThere>
 bool ChangesNothing(Context& ctx) {
   const Object* const object = ctx.db.Find(ctx.args[1]);
@@ -73,16 +71,14 @@ void Srem(Context& ctx) {
   ctx.reply.Integer(removed);
 }
 
+// Removes a random member, and appends it to the SREM that the caller has noted as its effect.
 std::string PopRandom(Context& ctx, Random& random) {
   const Object& object = *ctx.db.FindNoTouch(ctx.args[1]);
   const SetReader reader(object);
   std::string member(reader.At(random.Below(reader.size())));
   SetWriter(ctx.db, ctx.args[1]).Remove(member);
-  if (WantsEffects(ctx)) {
-    auto& effects = *ctx.db.access().cause->effects;
-    if (effects.empty()) NoteEffect(ctx, "srem", ctx.args[1]);
-    effects.back().push_back(member);
-  }
+  const std::string_view removed[] = {member};
+  ExtendEffect(ctx, removed);
   return member;
 }
 
@@ -102,6 +98,7 @@ void SpopMany(Context& ctx) {
     return NoteEffect(ctx, "unlink", ctx.args[1]);
   }
   Random random(ctx.seed);
+  NoteEffect(ctx, "srem", ctx.args[1]);
   for (size_t i = 0; i < wanted; ++i) ctx.reply.Bulk(PopRandom(ctx, random));
 }
 
@@ -112,6 +109,7 @@ void Spop(Context& ctx) {
   if (!FindOfType(ctx, ctx.args[1], Type::kSet, &object)) return;
   if (object == nullptr) return ctx.reply.Null();
   Random random(ctx.seed);
+  NoteEffect(ctx, "srem", ctx.args[1]);
   ctx.reply.Bulk(PopRandom(ctx, random));
 }
 
@@ -141,7 +139,7 @@ bool FindSet(Context& ctx, const Object** object) {
   return FindOfType(ctx, ctx.args[1], Type::kSet, object);
 }
 
-// True: a read of the whole set goes in steps, as that of a hash.
+// Returns true if a read of the whole set should be deferred.
 bool IsLargeSet(const Context& ctx, const Object& object) {
   return SetReader(object).has_fields() && IsLargeHash(ctx, object);
 }
@@ -185,7 +183,7 @@ void Smembers(Context& ctx) {
   set.ForEach([&](std::string_view member) { ctx.reply.Bulk(member); });
 }
 
-// Members for picks behind the locks: integers are few, but may be picked a hundred million times.
+// A copy of a small set of integers for deferred picks, of which a client may ask for millions.
 struct CopiedMembers {
   std::vector<std::string> members;
 
@@ -233,7 +231,7 @@ void Srandmember(Context& ctx) {
   FieldPicker(ctx.reply, members, ctx.seed, /*with_values=*/false).Pick(count);
 }
 
-// The positions that SetReader::Scan visits, in steps.
+// Defers a scan of the same positions that SetReader::Scan would visit.
 void DeferSscan(Context& ctx, const Object& object, const ScanOptions& options) {
   const size_t size = HashReader(object).size();
   const size_t end = options.cursor == 0 ? size : std::min<size_t>(options.cursor, size);
@@ -274,11 +272,12 @@ void Sscan(Context& ctx) {
 
 // --- intersections, unions and differences ---
 
-using Visit = FunctionRef<bool(std::string_view member)>;  // false: no more are wanted
+using Visit = FunctionRef<bool(std::string_view member)>;  // Returns false to stop.
 
 enum class SetOperation : uint8_t { kIntersection, kUnion, kDifference };
 
-// Null: the key is missing. False: one is no set, and the error is written.
+// Appends null for a missing key. Returns false after replying with an error if a key holds another
+// type.
 bool FindSets(Context& ctx, Args keys, std::vector<const Object*>* sets) {
   for (const std::string_view key : keys) {
     const Object* object = nullptr;
@@ -294,7 +293,7 @@ bool AnyHas(std::span<const Object* const> sets, std::string_view member) {
   });
 }
 
-// Counts the members that all sets have, up to the limit. 0: no limit.
+// Counts the members that all sets have, up to `limit` unless that is 0.
 int64_t CountIntersection(std::vector<const Object*> sets, int64_t limit, Budget* budget) {
   constexpr size_t kPortion = 128;
   if (std::find(sets.begin(), sets.end(), nullptr) != sets.end()) return 0;
@@ -331,7 +330,7 @@ void VisitResult(SetOperation operation, std::vector<const Object*> sets, Visit 
   switch (operation) {
     case SetOperation::kIntersection: {
       if (std::find(sets.begin(), sets.end(), nullptr) != sets.end()) return;
-      // Stable: the first set decides the order of what is stored.
+      // A stable sort, because the first set decides the order of the stored members.
       std::stable_sort(sets.begin(), sets.end(), [](const Object* a, const Object* b) {
         return SetReader(*a).size() < SetReader(*b).size();
       });
@@ -395,7 +394,7 @@ void StoreDirectly(Context& ctx, std::vector<const Object*> sets) {
       target.Add(member);
       return true;
     });
-  } else {  // the target itself knows which members it has
+  } else {  // The target itself removes duplicates.
     for (const Object* const set : sets) {
       if (set == nullptr) continue;
       SetReader(*set).ForEach([&](std::string_view member) { target.Add(member); });
@@ -426,17 +425,13 @@ void StoreSetResult(Context& ctx) {
 }
 
 void Sintercard(Context& ctx) {
-  int64_t keys = 0;
-  if (!ParseInt64(ctx.args[1], &keys) || keys < 1) {
-    return ctx.reply.Error("ERR numkeys should be greater than 0");
-  }
-  if (keys > static_cast<int64_t>(ctx.args.size()) - 2) {
-    return ctx.reply.Error("ERR Number of keys can't be greater than number of args");
-  }
-  int64_t limit = 0;
-  if (!CardLimitArg(ctx, static_cast<size_t>(keys) + 2, &limit)) return;
+  ArgParser parser(ctx.args, 1);
+  const int64_t count = parser.IntAtLeast(1, "ERR numkeys should be greater than 0");
+  const Args keys = parser.Take(static_cast<uint64_t>(count),
+                                "ERR Number of keys can't be greater than number of args");
+  const int64_t limit = ParseCardLimit(parser);
   std::vector<const Object*> sets;
-  if (!FindSets(ctx, ctx.args.subspan(2, static_cast<size_t>(keys)), &sets)) return;
+  if (!parser.Check(ctx) || !FindSets(ctx, keys, &sets)) return;
   ctx.reply.Integer(CountIntersection(std::move(sets), limit, ctx.budget));
 }
 

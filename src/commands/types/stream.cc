@@ -1,23 +1,34 @@
-// Streams: the commands that change and read their entries. Consumer groups have files of their own.
+// The commands that add, remove and read the entries of a stream. XREAD is in stream_read.cc, and
+// consumer groups are in stream_group.cc.
 #include "keyspace/types/stream.h"
 
 #include <algorithm>
+#include <cstdint>
+#include <iterator>
 #include <limits>
+#include <map>
 #include <optional>
+#include <set>
 #include <string>
+#include <string_view>
+#include <vector>
 
 #include "base/numbers.h"
 #include "commands/core/budget.h"
+#include "commands/core/command.h"
 #include "commands/core/key_events.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
-#include "commands/types/stream_removal.h"
+#include "keyspace/types/stream_value.h"
 
 namespace kiwi::commands {
+namespace {
 
+using keyspace::Cow;
 using keyspace::Object;
 using keyspace::Stream;
+using keyspace::StreamGroup;
 using keyspace::StreamId;
 using keyspace::StreamOf;
 using keyspace::StreamRange;
@@ -25,7 +36,118 @@ using keyspace::StreamTrim;
 using keyspace::StreamWriter;
 using keyspace::Type;
 
-namespace {
+// --- removal with regard to consumer groups ---
+
+// Decides what removing an entry does if a group has it pending or has not read it yet.
+enum class ReferencePolicy : uint8_t {
+  kKeep,    // The entry is removed, but stays pending.
+  kDelete,  // The entry is removed, and is no longer pending.
+  kAcked,   // The entry stays.
+};
+constexpr Keyword<ReferencePolicy> kReferencePolicies[] = {{"keepref", ReferencePolicy::kKeep},
+                                                           {"delref", ReferencePolicy::kDelete},
+                                                           {"acked", ReferencePolicy::kAcked}};
+
+// The planned changes of one command, which decides everything before it changes the stream.
+struct StreamRemoval {
+  // The ids to acknowledge, by group name.
+  std::map<std::string, std::vector<keyspace::StreamId>> acknowledged;
+  uint64_t trimmed = 0;                     // Number of leading entries to trim.
+  std::vector<keyspace::StreamId> deleted;  // Further entries to delete, as XDEL does.
+
+  uint64_t entries() const { return trimmed + deleted.size(); }
+  bool empty() const { return entries() == 0 && acknowledged.empty(); }
+};
+
+// Calls `visit(group, id)` for each of the ascending `ids` that is pending in a group.
+template <typename Visit>
+void ForEachPending(Context& ctx, const Stream& stream, const std::vector<StreamId>& ids,
+                    Visit visit) {
+  stream.groups().ForEach([&](const Cow<StreamGroup>& group) {
+    Spend(ctx.budget, {.work = kElementWork});
+    group->pending().VisitFrom(ids.front(), [&](const keyspace::PendingEntry& entry) {
+      if (entry.id > ids.back()) return false;
+      Spend(ctx.budget, {.work = kElementWork});
+      if (std::ranges::binary_search(ids, entry.id)) visit(*group, entry.id);
+      return true;
+    });
+  });
+}
+
+// Returns the ids of the entries that the trim removes, in ascending order.
+std::vector<StreamId> ChooseTrimmed(Context& ctx, const Stream& stream, const StreamTrim& trim,
+                                    ReferencePolicy policy) {
+  keyspace::StreamRange range;
+  uint64_t most = stream.size();
+  if (trim.by == StreamTrim::By::kLength) {
+    most -= std::min(most, trim.length);
+  } else {
+    range.to = trim.id;
+    if (!range.to.Decrement()) return {};
+  }
+  if (trim.limit > 0) most = std::min(most, trim.limit);
+  if (most == 0) return {};
+
+  const bool spares_pending = policy == ReferencePolicy::kAcked;
+  stream.groups().ForEach([&](const Cow<StreamGroup>& group) {
+    if (spares_pending) range.to = std::min(range.to, group->last_id);
+  });
+  // The window doubles, so the cost follows the entries that are visited, and not all pending ones.
+  std::vector<StreamId> ids;
+  for (range.limit = most; ids.size() < most; range.limit *= 2) {
+    std::vector<StreamId> window;
+    stream.ForEach(range, [&](const keyspace::StreamEntry& entry) { window.push_back(entry.id); });
+    if (window.empty() || !spares_pending) return ids.empty() ? window : ids;
+    std::vector<StreamId> pending;
+    ForEachPending(ctx, stream, window,
+                   [&](const StreamGroup&, StreamId id) { pending.push_back(id); });
+    std::ranges::sort(pending);
+    std::ranges::set_difference(window, pending, std::back_inserter(ids));
+    range.from = window.back();
+    if (window.size() < range.limit || !range.from.Increment()) break;
+  }
+  ids.resize(std::min<size_t>(ids.size(), most));
+  return ids;
+}
+
+// Plans a trim with DELREF or ACKED, which is always exact. The work is charged to `ctx.budget`.
+StreamRemoval PlanTrim(Context& ctx, const Stream& stream, const StreamTrim& trim,
+                       ReferencePolicy policy) {
+  const std::vector<StreamId> ids = ChooseTrimmed(ctx, stream, trim, policy);
+  StreamRemoval removal;
+  if (ids.empty()) return removal;
+  if (policy == ReferencePolicy::kDelete) {
+    ForEachPending(ctx, stream, ids, [&](const StreamGroup& group, StreamId id) {
+      removal.acknowledged[group.name].push_back(id);
+    });
+  }
+  // Leading entries are trimmed, which leaves no gap. Entries after one that stays must be deleted.
+  uint64_t visited = 0;
+  stream.ForEach({.limit = ids.size()}, [&](const keyspace::StreamEntry& entry) {
+    if (removal.trimmed == visited++ && entry.id == ids[removal.trimmed]) ++removal.trimmed;
+  });
+  removal.deleted.assign(ids.begin() + static_cast<std::ptrdiff_t>(removal.trimmed), ids.end());
+  return removal;
+}
+
+// Changes the stream at args[1], and notes the effects for Redis replicas (effects.h).
+void ApplyRemoval(Context& ctx, const StreamRemoval& removal, StreamWriter& stream) {
+  const std::string_view key = ctx.args[1];
+  for (const auto& [name, ids] : removal.acknowledged) {
+    for (const StreamId id : ids) {
+      stream->ChangeGroup(name, [id](StreamGroup& group) { group.RemovePending(id); });
+      NoteEffect(ctx, "xack", key, name, StreamIdText(id));
+    }
+  }
+  if (removal.trimmed > 0) {
+    stream.Trim({.by = StreamTrim::By::kLength, .length = stream->size() - removal.trimmed});
+    NoteEffect(ctx, "xtrim", key, "MAXLEN", "=", std::to_string(stream->size()));
+  }
+  for (const StreamId id : removal.deleted) {
+    stream->Remove(id);
+    NoteEffect(ctx, "xdel", key, StreamIdText(id));
+  }
+}
 
 // --- XADD and XTRIM ---
 
@@ -36,101 +158,93 @@ struct AddArgs {
   StreamId id;
   StreamTrim trim;
   std::optional<ReferencePolicy> policy;
+  std::optional<int64_t> limit;  // LIMIT
 
+  bool trims() const { return trim.by != StreamTrim::By::kNothing; }
   // Returns true if the trim must look at the consumer groups.
-  bool regards_groups() const {
-    return trim.by != StreamTrim::By::kNothing && policy && policy != ReferencePolicy::kKeep;
-  }
+  bool regards_groups() const { return trims() && policy && policy != ReferencePolicy::kKeep; }
 };
 
-// Reads "[=|~] threshold" behind MAXLEN or MINID, and moves *at to the threshold.
-bool TrimArg(Context& ctx, StreamTrim::By by, size_t* at, StreamTrim* trim) {
-  if (trim->by != StreamTrim::By::kNothing) {
-    ctx.reply.Error(
-        "ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
-    return false;
+// Consumes an option that XADD and XTRIM share.
+bool EatTrimOption(ArgParser& parser, AddArgs* options) {
+  static constexpr Keyword<StreamTrim::By> kStrategies[] = {{"maxlen", StreamTrim::By::kLength},
+                                                            {"minid", StreamTrim::By::kId}};
+  if (parser.Eat("limit", 1)) {
+    options->limit = parser.Int();
+    parser.Require(options->limit >= 0, "ERR The LIMIT argument must be >= 0.");
+    return true;
   }
-  ++*at;
-  const std::string_view sign = ctx.args[*at];
-  const bool has_sign = *at + 1 < ctx.args.size() && (sign == "~" || sign == "=");
-  trim->approximate = has_sign && sign == "~";
-  if (has_sign) ++*at;
-  trim->by = by;
-  if (by == StreamTrim::By::kId) return StreamIdArg(ctx, ctx.args[*at], &trim->id);
-  int64_t length = 0;
-  if (!IntArg(ctx, ctx.args[*at], &length)) return false;
-  trim->length = static_cast<uint64_t>(length);
-  if (length < 0) ctx.reply.Error("ERR The MAXLEN argument must be >= 0.");
-  return length >= 0;
-}
-
-// Sets how many entries one command may remove. given: by LIMIT, or below 0.
-bool SetLimit(Context& ctx, int64_t given, StreamTrim* trim) {
-  constexpr int64_t kLeavesMax = 100;
-  constexpr int64_t kDefault = 10'000;
-  constexpr int64_t kMost = 1'000'000;
-  const bool trims = trim->by != StreamTrim::By::kNothing;
-  if (given > 0 && !trims) {
-    ctx.reply.Error(
-        "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy");
-    return false;
+  if (!options->policy && parser.EatExclusive(kReferencePolicies, &options->policy)) return true;
+  const std::optional<StreamTrim::By> by = parser.Eat(kStrategies, 1);
+  if (!by) return false;
+  parser.Require(!options->trims(),
+                 "ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
+  StreamTrim& trim = options->trim;
+  trim.by = *by;
+  trim.approximate = !parser.Eat("=", 1) && parser.Eat("~", 1);
+  if (by == StreamTrim::By::kId) {
+    trim.id = NextStreamId(parser);
+    return true;
   }
-  if (given >= 0 && !trim->approximate) {
-    ctx.reply.Error("ERR syntax error, LIMIT cannot be used without the special ~ option");
-    return false;
-  }
-  if (given < 0 && trim->approximate) {
-    const int64_t entries = ctx.keyspace.options().stream_node_max_entries;
-    given = entries <= 0 ? kDefault : std::min(entries, kMost / kLeavesMax) * kLeavesMax;
-  }
-  trim->limit = static_cast<uint64_t>(std::max<int64_t>(given, 0));
+  const int64_t length = parser.Int();
+  parser.Require(length >= 0, "ERR The MAXLEN argument must be >= 0.");
+  trim.length = static_cast<uint64_t>(length);
   return true;
 }
 
-// Reads the options of XADD up to its id, and all of XTRIM's. *at is where they end. False: the error is
-// written.
-bool ParseStreamOptions(Context& ctx, bool adds, size_t* at, AddArgs* options) {
-  int64_t limit = -1;
-  for (; *at < ctx.args.size(); ++*at) {
-    const std::string_view option = ctx.args[*at];
-    const bool has_value = *at + 1 < ctx.args.size();
-    if (adds && option == "*") break;
-    if (EqualsIgnoreCase(option, "maxlen") && has_value) {
-      if (!TrimArg(ctx, StreamTrim::By::kLength, at, &options->trim)) return false;
-    } else if (EqualsIgnoreCase(option, "minid") && has_value) {
-      if (!TrimArg(ctx, StreamTrim::By::kId, at, &options->trim)) return false;
-    } else if (EqualsIgnoreCase(option, "limit") && has_value) {
-      if (!IntArg(ctx, ctx.args[++*at], &limit)) return false;
-      if (limit < 0) {
-        ctx.reply.Error("ERR The LIMIT argument must be >= 0.");
-        return false;
-      }
-    } else if (!options->policy && ReferencePolicyNamed(option)) {
-      options->policy = ReferencePolicyNamed(option);
-    } else if (adds && EqualsIgnoreCase(option, "nomkstream")) {
-      options->make_stream = false;
-    } else if (adds) {
-      options->any_id = false;
-      if (ParseStreamId(option, &options->id, {.any_seq = &options->any_seq})) break;
-      ctx.reply.Error(kInvalidStreamId);
-      return false;
-    } else {
-      ctx.reply.Error(kSyntaxError);
-      return false;
-    }
-  }
-  if (!adds && options->trim.by == StreamTrim::By::kNothing && limit <= 0) {
-    ctx.reply.Error("ERR syntax error, XTRIM must be called with a trimming strategy");
-    return false;
-  }
-  return SetLimit(ctx, limit, &options->trim);
+void CheckLimit(ArgParser& parser, const AddArgs& options) {
+  if (!options.limit) return;
+  parser.Require(*options.limit == 0 || options.trims(),
+                 "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy");
+  parser.Require(options.trim.approximate,
+                 "ERR syntax error, LIMIT cannot be used without the special ~ option");
 }
 
-// Makes the id of a new entry. False: it would not be above the last one.
+// Parses the arguments of XADD up to and including the id.
+AddArgs ParseXadd(ArgParser& parser) {
+  AddArgs options;
+  while (parser.More() && !parser.Eat("*")) {
+    if (parser.Eat("nomkstream")) {
+      options.make_stream = false;
+    } else if (!EatTrimOption(parser, &options)) {
+      options.any_id = false;
+      options.id = NextStreamId(parser, {.any_seq = &options.any_seq});
+      break;
+    }
+  }
+  CheckLimit(parser, options);
+  return options;
+}
+
+AddArgs ParseXtrim(ArgParser& parser) {
+  AddArgs options;
+  while (parser.More()) parser.Require(EatTrimOption(parser, &options));
+  parser.Require(options.trims() || options.limit > 0,
+                 "ERR syntax error, XTRIM must be called with a trimming strategy");
+  CheckLimit(parser, options);
+  return options;
+}
+
+// Returns the trim with its limit, which for an approximate trim defaults to 100 leaves.
+StreamTrim TrimOf(const Context& ctx, const AddArgs& options) {
+  constexpr int64_t kLeavesMax = 100;
+  constexpr int64_t kEntriesOfUnlimitedLeaves = 10'000;
+  constexpr int64_t kEntriesMax = 1'000'000;
+  StreamTrim trim = options.trim;
+  if (!trim.approximate) return trim;
+  const int64_t per_leaf = ctx.keyspace.options().stream_node_max_entries;
+  const int64_t limit = per_leaf <= 0 ? kEntriesOfUnlimitedLeaves
+                                      : std::min(per_leaf, kEntriesMax / kLeavesMax) * kLeavesMax;
+  trim.limit = static_cast<uint64_t>(options.limit.value_or(limit));
+  return trim;
+}
+
+// Computes the id of a new entry. Returns false if it would not be above `last`.
 bool NextId(const Context& ctx, const AddArgs& options, StreamId last, StreamId* id) {
   *id = options.id;
   if (options.any_id) {
-    // The time of the log entry is the same on all nodes. Where it was set back, ids go on from the last.
+    // The time of the log entry is the same on all nodes. If the clock was set back, ids continue
+    // from the last one.
     id->ms = static_cast<uint64_t>(std::max<int64_t>(ctx.db.access().ToUnixMs(ctx.now_ms()), 0));
     if (id->ms > last.ms) return true;
     *id = last;
@@ -151,22 +265,46 @@ bool AffordsTrim(Context& ctx, const AddArgs& options) {
 }
 
 StreamRemoval PlanTrimOf(Context& ctx, const Stream& stream, const AddArgs& options) {
-  return PlanTrim(ctx, stream, options.trim, options.policy.value_or(ReferencePolicy::kKeep));
+  return PlanTrim(ctx, stream, TrimOf(ctx, options),
+                  options.policy.value_or(ReferencePolicy::kKeep));
 }
 
-// Returns false if the options of XADD may make it visit all pending entries.
+// A trim that regards groups may visit all pending entries.
 bool XaddIgnoresGroups(Args args) {
-  for (size_t i = 2; i + 3 < args.size() && args[i] != "*"; ++i) {
-    if (ReferencePolicyNamed(args[i])) return false;
+  ArgParser parser(args, 2);
+  return !ParseXadd(parser).regards_groups();
+}
+
+// Adds an entry and trims the stream. An approximate trim removes other entries on a replica, so
+// the effect names the exact length that remains.
+void AddEntry(Context& ctx, const AddArgs& options, StreamId id, Args fields) {
+  StreamWriter stream(ctx.db, ctx.args[1]);
+  stream->Add(id, fields, stream.options());
+  const uint64_t untrimmed = stream->size();
+  StreamRemoval removal;
+  if (options.regards_groups()) {
+    removal = PlanTrimOf(ctx, *stream, options);
+  } else {
+    stream.Trim(TrimOf(ctx, options));
   }
-  return true;
+  if (WantsEffects(ctx)) {
+    if (options.trims() && removal.empty()) {
+      NoteEffect(ctx, "xadd", ctx.args[1], "MAXLEN", "=", std::to_string(stream->size()),
+                 StreamIdText(id));
+    } else {
+      NoteEffect(ctx, "xadd", ctx.args[1], StreamIdText(id));
+    }
+    ExtendEffect(ctx, fields);
+  }
+  ApplyRemoval(ctx, removal, stream);
+  ReportEvents(ctx, {'t', "xadd"}, {'t', stream->size() < untrimmed ? "xtrim" : ""});
 }
 
 void Xadd(Context& ctx) {
-  AddArgs options;
-  size_t at = 2;
-  if (!ParseStreamOptions(ctx, /*adds=*/true, &at, &options) || !AffordsTrim(ctx, options)) return;
-  const Args fields = ctx.args.subspan(std::min(at + 1, ctx.args.size()));
+  ArgParser parser(ctx.args, 2);
+  const AddArgs options = ParseXadd(parser);
+  if (!parser.Check(ctx) || !AffordsTrim(ctx, options)) return;
+  const Args fields = parser.rest();
   if (fields.empty() || fields.size() % 2 != 0) return ReplyArityError(ctx, "xadd");
   if (!options.any_id && !options.any_seq && options.id == StreamId()) {
     return ctx.reply.Error("ERR The ID specified in XADD must be greater than 0-0");
@@ -189,22 +327,14 @@ void Xadd(Context& ctx) {
   if (bytes > Stream::kEntryBytesMax) {
     return ctx.reply.Error("ERR Elements are too large to be stored");
   }
-  StreamWriter stream(ctx.db, ctx.args[1]);
-  stream->Add(id, fields, stream.options());
-  const uint64_t untrimmed = stream->size();
-  if (options.regards_groups()) {
-    ApplyRemoval(ctx, PlanTrimOf(ctx, *stream, options), stream);
-  } else {
-    stream.Trim(options.trim);
-  }
-  if (stream->size() < untrimmed) AddKeyEvent(ctx, "xtrim");
+  AddEntry(ctx, options, id, fields);
   ReplyStreamId(ctx.reply, id);
 }
 
 void Xtrim(Context& ctx) {
-  AddArgs options;
-  size_t at = 2;
-  if (!ParseStreamOptions(ctx, /*adds=*/false, &at, &options) || !AffordsTrim(ctx, options)) return;
+  ArgParser parser(ctx.args, 2);
+  const AddArgs options = ParseXtrim(parser);
+  if (!parser.Check(ctx) || !AffordsTrim(ctx, options)) return;
   const Object* object = nullptr;
   if (!FindOfType(ctx, ctx.args[1], Type::kStream, &object)) return;
   if (object != nullptr && options.regards_groups()) {
@@ -215,8 +345,11 @@ void Xtrim(Context& ctx) {
     }
     return ctx.reply.Integer(static_cast<int64_t>(removal.entries()));
   }
-  if (object == nullptr || !StreamOf(*object).Trims(options.trim)) return ctx.reply.Integer(0);
-  ctx.reply.Integer(static_cast<int64_t>(StreamWriter(ctx.db, ctx.args[1]).Trim(options.trim)));
+  const StreamTrim trim = TrimOf(ctx, options);
+  if (object == nullptr || !StreamOf(*object).Trims(trim)) return ctx.reply.Integer(0);
+  StreamWriter stream(ctx.db, ctx.args[1]);
+  ctx.reply.Integer(static_cast<int64_t>(stream.Trim(trim)));
+  NoteEffect(ctx, "xtrim", ctx.args[1], "MAXLEN", "=", std::to_string(stream->size()));
 }
 
 void Xdel(Context& ctx) {
@@ -241,6 +374,118 @@ void Xdel(Context& ctx) {
   ctx.reply.Integer(removed);
 }
 
+// --- XDELEX and XACKDEL ---
+
+struct DeleteArgs {
+  std::optional<ReferencePolicy> policy;
+  Args ids;
+};
+
+DeleteArgs ParseDeleteArgs(ArgParser& parser) {
+  DeleteArgs parsed;
+  while (parser.More()) {
+    if (!parsed.policy && parser.EatExclusive(kReferencePolicies, &parsed.policy)) continue;
+    parser.Require(parser.Eat("ids", 1));
+    const int64_t count = parser.IntAtLeast(1, "ERR Number of IDs must be a positive integer");
+    parsed.ids = parser.Take(static_cast<uint64_t>(count),
+                             "ERR The `numids` parameter must match the number of arguments");
+  }
+  parser.Require(!parsed.ids.empty(), "ERR IDS option is required");
+  return parsed;
+}
+
+// The reply for one id.
+enum class DeleteResult : int8_t { kNotFound = -1, kDeleted = 1, kStillReferenced = 2 };
+
+// Decides what XDELEX or XACKDEL does with each id. The stream must not change meanwhile.
+class DeletePlanner {
+ public:
+  // `acknowledging` is the group of XACKDEL, and null for XDELEX.
+  DeletePlanner(const Stream& stream, const StreamGroup* acknowledging, ReferencePolicy policy)
+      : stream_(stream), entries_(stream), acknowledging_(acknowledging), policy_(policy) {}
+
+  DeleteResult Add(StreamId id) {
+    const bool repeated = !seen_.insert(id).second;
+    if (acknowledging_ != nullptr) {
+      if (repeated || acknowledging_->pending().Find(id) == nullptr) return DeleteResult::kNotFound;
+      removal_.acknowledged[acknowledging_->name].push_back(id);
+    }
+    if (policy_ == ReferencePolicy::kAcked && IsReferenced(id))
+      return DeleteResult::kStillReferenced;
+    if (repeated) return DeleteResult::kNotFound;
+    if (policy_ == ReferencePolicy::kDelete) AcknowledgeInOtherGroups(id);
+    const bool exists = entries_.Find(id) != nullptr;
+    if (exists) removal_.deleted.push_back(id);
+    return exists || acknowledging_ != nullptr ? DeleteResult::kDeleted : DeleteResult::kNotFound;
+  }
+
+  const StreamRemoval& removal() const { return removal_; }
+
+ private:
+  bool IsPendingElsewhere(const StreamGroup& group, StreamId id) const {
+    return &group != acknowledging_ && group.pending().Find(id) != nullptr;
+  }
+
+  bool IsReferenced(StreamId id) const {
+    bool referenced = false;
+    stream_.groups().ForEach([&](const Cow<StreamGroup>& group) {
+      referenced = referenced || group->last_id < id || IsPendingElsewhere(*group, id);
+    });
+    return referenced;
+  }
+
+  void AcknowledgeInOtherGroups(StreamId id) {
+    stream_.groups().ForEach([&](const Cow<StreamGroup>& group) {
+      if (IsPendingElsewhere(*group, id)) removal_.acknowledged[group->name].push_back(id);
+    });
+  }
+
+  const Stream& stream_;
+  keyspace::StreamLookup entries_;
+  const StreamGroup* const acknowledging_;
+  const ReferencePolicy policy_;
+  std::set<StreamId> seen_;
+  StreamRemoval removal_;
+};
+
+template <bool kAcknowledges>
+void DeleteEntries(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], keyspace::Type::kStream, &object)) return;
+  ArgParser parser(ctx.args, kAcknowledges ? 3 : 2);
+  const DeleteArgs args = ParseDeleteArgs(parser);
+  if (!parser.Check(ctx)) return;
+  const StreamGroup* const group =
+      kAcknowledges && object != nullptr ? StreamOf(*object).FindGroup(ctx.args[2]) : nullptr;
+
+  std::vector<DeleteResult> results(args.ids.size(), DeleteResult::kNotFound);
+  if (kAcknowledges ? group != nullptr : object != nullptr) {
+    DeletePlanner planner(StreamOf(*object), group, args.policy.value_or(ReferencePolicy::kKeep));
+    for (size_t i = 0; i < results.size(); ++i) {
+      StreamId id;
+      if (!StreamIdArg(ctx, args.ids[i], &id)) return;
+      results[i] = planner.Add(id);
+    }
+    if (const StreamRemoval& removal = planner.removal(); !removal.empty()) {
+      const bool deletes = removal.entries() > 0;
+      StreamWriter stream(ctx.db, ctx.args[1],
+                          deletes ? StreamWriter::Of::kEntries : StreamWriter::Of::kGroups);
+      ApplyRemoval(ctx, removal, stream);
+      if (deletes) ReportEvents(ctx, {'t', "xdel"});
+    }
+  }
+  ctx.reply.Array(results.size());
+  for (const DeleteResult result : results) ctx.reply.Integer(static_cast<int64_t>(result));
+}
+
+// Each id may be looked up in each group.
+Cost CostOfGroupLookups(const Command& /*command*/, Args args, const keyspace::Db& db) {
+  const Object* const object = db.FindNoTouch(args[1]);
+  if (object == nullptr || object->type() != keyspace::Type::kStream) return {};
+  return {.work = static_cast<int64_t>(args.size() * StreamOf(*object).groups().size()) *
+                  (kElementWork / 10)};
+}
+
 // --- XSETID ---
 
 struct SetIdArgs {
@@ -250,29 +495,22 @@ struct SetIdArgs {
 };
 
 bool ParseSetId(Context& ctx, SetIdArgs* options) {
-  if (!StreamIdArg(ctx, ctx.args[2], &options->id)) return false;
-  for (size_t at = 3; at < ctx.args.size(); at += 2) {
-    const std::string_view option = ctx.args[at];
-    const bool has_value = at + 1 < ctx.args.size();
-    if (EqualsIgnoreCase(option, "entriesadded") && has_value) {
-      if (!IntArg(ctx, ctx.args[at + 1], &options->entries_added)) return false;
-      if (options->entries_added < 0) {
-        ctx.reply.Error("ERR entries_added must be positive");
-        return false;
-      }
-    } else if (EqualsIgnoreCase(option, "maxdeletedid") && has_value) {
-      if (!StreamIdArg(ctx, ctx.args[at + 1], &options->max_deleted)) return false;
-      if (options->id < options->max_deleted) {
-        ctx.reply.Error(
-            "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id");
-        return false;
-      }
+  ArgParser parser(ctx.args, 2);
+  options->id = NextStreamId(parser);
+  while (parser.More()) {
+    if (parser.Eat("entriesadded", 1)) {
+      options->entries_added = parser.Int();
+      parser.Require(options->entries_added >= 0, "ERR entries_added must be positive");
+    } else if (parser.Eat("maxdeletedid", 1)) {
+      options->max_deleted = NextStreamId(parser);
+      parser.Require(
+          options->id >= options->max_deleted,
+          "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id");
     } else {
-      ctx.reply.Error(kSyntaxError);
-      return false;
+      parser.Reject();
     }
   }
-  return true;
+  return parser.Check(ctx);
 }
 
 void Xsetid(Context& ctx) {
@@ -315,14 +553,12 @@ template <bool kReverse>
 void Range(Context& ctx) {
   StreamRange range{.reverse = kReverse};
   if (!StreamIntervalArg(ctx, ctx.args[2 + kReverse], ctx.args[3 - kReverse], &range)) return;
-  for (size_t at = 4; at < ctx.args.size(); at += 2) {
-    if (!EqualsIgnoreCase(ctx.args[at], "count") || at + 1 == ctx.args.size()) {
-      return ctx.reply.Error(kSyntaxError);
-    }
-    int64_t count = 0;
-    if (!IntArg(ctx, ctx.args[at + 1], &count)) return;
-    range.limit = static_cast<uint64_t>(std::max<int64_t>(count, 0));
+  ArgParser parser(ctx.args, 4);
+  while (parser.Eat("count", 1)) {
+    range.limit = static_cast<uint64_t>(std::max<int64_t>(parser.Int(), 0));
   }
+  parser.Require(parser.done());
+  if (!parser.Check(ctx)) return;
   const Object* object = nullptr;
   if (!FindOfType(ctx, ctx.args[1], Type::kStream, &object)) return;
   if (object == nullptr) return ctx.reply.Array(0);
@@ -346,8 +582,8 @@ constexpr CommandSpec kStreamCommands[] = {
           "Adds an entry at the end of a stream."},
          {.tips = kAnyReply,
           .is_short = XaddIgnoresGroups,
-          .events = {'t', "xadd"},
-          .effect = effects::Xadd}),
+          .events = {'t'},
+          .effect = effects::AsNoted}),
     Spec("xlen", Xlen, 2, kReadOnly | kFast, kInspectsKey,
          {"key", "5.0.0", "O(1)", "Returns the number of entries of a stream."}, {.cost = NoCost}),
     Spec("xrange", Range<false>, -4, kReadOnly, kReadsKey,
@@ -364,15 +600,30 @@ constexpr CommandSpec kStreamCommands[] = {
     Spec("xtrim", Xtrim, -4, kWrite, kDeletesFromKey,
          {"key (MAXLEN | MINID) [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]",
           "5.0.0", "O(N) where N is the number removed", "Removes the first entries of a stream."},
-         {.tips = kAnyReply, .events = {'t', "xtrim"}, .effect = effects::Xtrim, .cost = NoCost}),
+         {.tips = kAnyReply, .events = {'t', "xtrim"}, .effect = effects::AsNoted, .cost = NoCost}),
     Spec("xsetid", Xsetid, -3, kWrite | kDenyOom | kFast, kUpdatesKey,
          {"key last-id [ENTRIESADDED count] [MAXDELETEDID id]", "5.0.0", "O(1)",
           "Sets the last id of a stream."},
          {.events = {'t', "xsetid"}, .cost = NoCost}),
 };
 
+constexpr CommandSpec kStreamRemovalCommands[] = {
+    Spec("xdelex", DeleteEntries<false>, -5, kWrite | kFast, kDeletesFromKey,
+         {"key [KEEPREF | DELREF | ACKED] IDS numids id...", "8.2.0",
+          "O(log(N)) for each id and group",
+          "Removes entries from a stream, with regard to the groups that refer to them."},
+         {.events = {'t'}, .effect = effects::AsNoted, .excess = CostOfGroupLookups}),
+    Spec("xackdel", DeleteEntries<true>, -6, kWrite | kFast,
+         OneKey(kKeyRW | kKeyUpdate | kKeyDelete),
+         {"key group [KEEPREF | DELREF | ACKED] IDS numids id...", "8.2.0",
+          "O(log(N)) for each id and group",
+          "Acknowledges entries for a group and removes them from the stream."},
+         {.events = {'t'}, .effect = effects::AsNoted, .excess = CostOfGroupLookups}),
+};
+
 }  // namespace
 
 Family StreamCommands() { return {Group::kStream, kStreamCommands}; }
+Family StreamRemovalCommands() { return {Group::kStream, kStreamRemovalCommands}; }
 
 }  // namespace kiwi::commands

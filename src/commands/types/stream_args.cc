@@ -23,9 +23,9 @@ namespace {
 
 constexpr size_t kMaxIdChars = 127;
 constexpr std::string_view kNoIdBefore = "ERR invalid end ID for the interval";
-constexpr std::string_view kNoIdBehind = "ERR invalid start ID for the interval";
+constexpr std::string_view kNoIdAfter = "ERR invalid start ID for the interval";
 
-// Reads one end of an interval. False: the error is written.
+// Parses one end of an interval.
 bool EndArg(Context& ctx, std::string_view text, uint64_t missing_seq, StreamId* id,
             bool* excluded) {
   *excluded = text.size() > 1 && text[0] == '(';
@@ -63,6 +63,12 @@ bool ParseStreamId(std::string_view text, StreamId* id, StreamIdForm form) {
   return ParseLenientUint64(seq, &id->seq);
 }
 
+StreamId NextStreamId(ArgParser& parser, StreamIdForm form) {
+  StreamId id;
+  parser.Require(ParseStreamId(parser.Next(), &id, form), kInvalidStreamId);
+  return id;
+}
+
 bool StreamIdArg(Context& ctx, std::string_view text, StreamId* id) {
   if (ParseStreamId(text, id)) return true;
   ctx.reply.Error(kInvalidStreamId);
@@ -73,7 +79,7 @@ bool StreamStartArg(Context& ctx, std::string_view from, StreamId* start) {
   bool excluded = false;
   if (!EndArg(ctx, from, 0, start, &excluded)) return false;
   if (!excluded || start->Increment()) return true;
-  ctx.reply.Error(kNoIdBehind);
+  ctx.reply.Error(kNoIdAfter);
   return false;
 }
 
@@ -120,7 +126,7 @@ bool ReplyStreamRange(Context& ctx, const StreamEntries& entries, const StreamRa
   }
   if (ctx.deferred->dropped()) return true;
   if (!ctx.deferred->Accepts()) return false;
-  // A copy shares the leaves.
+  // The copy shares its leaves with the stream.
   const auto held = std::make_shared<StreamEntries>(entries);
   ctx.deferred->Add(ctx.reply, bytes, [held, range, count](ReplyWriter& reply) {
     WriteRange(reply, *held, range, count);
@@ -131,9 +137,9 @@ bool ReplyStreamRange(Context& ctx, const StreamEntries& entries, const StreamRa
 
 // --- groups ---
 
-std::string NoGroupError(std::string_view key, std::string_view group, std::string_view behind) {
+std::string NoGroupError(std::string_view key, std::string_view group, std::string_view suffix) {
   return "NOGROUP No such key '" + std::string(UpToNul(key)) + "' or consumer group '" +
-         std::string(UpToNul(group)) + "'" + std::string(behind);
+         std::string(UpToNul(group)) + "'" + std::string(suffix);
 }
 
 std::string NoSuchGroupError(std::string_view key, std::string_view group) {
@@ -152,13 +158,13 @@ bool FindStreamGroup(Context& ctx, std::string_view key, std::string_view name,
   return false;
 }
 
-keyspace::StreamConsumer& SeeConsumer(Context& ctx, keyspace::StreamGroup& group,
-                                      std::string_view name) {
-  if (group.FindConsumer(name) == nullptr) {
-    AddKeyEvent(ctx, "xgroup-createconsumer");
+SeenConsumer SeeConsumer(Context& ctx, keyspace::StreamGroup& group, std::string_view name) {
+  const bool created = group.FindConsumer(name) == nullptr;
+  if (created) {
+    ReportEvents(ctx, {'t', "xgroup-createconsumer"});
     Spend(ctx.budget, {.growth = ElementGrowth(name.size())});
   }
-  return group.SeeConsumer(name, ctx.now_ms());
+  return {group.SeeConsumer(name, ctx.now_ms()), created};
 }
 
 void NoteGroupPosition(const Context& ctx, std::string_view key,
@@ -168,10 +174,10 @@ void NoteGroupPosition(const Context& ctx, std::string_view key,
 }
 
 void NotePending(const Context& ctx, std::string_view key, const keyspace::StreamGroup& group,
-                 std::string_view consumer, std::span<const StreamId> ids) {
+                 const SeenConsumer& seen, std::span<const StreamId> ids) {
   if (!WantsEffects(ctx)) return;
-  const bool is_new = !ctx.db.access().cause->also.empty();
-  if (ids.empty() && is_new) {
+  const std::string_view consumer = *seen.consumer.name;
+  if (ids.empty() && seen.created) {
     NoteEffect(ctx, "xgroup", "createconsumer", key, group.name, consumer);
   }
   for (const StreamId id : ids) {

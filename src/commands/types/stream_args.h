@@ -1,4 +1,5 @@
-// Arguments and replies that the commands of streams share.
+// Arguments, replies and effects that the stream commands share. A function that takes a Context
+// and returns bool has replied with an error if it returns false.
 #pragma once
 
 #include <cstdint>
@@ -13,61 +14,63 @@
 
 namespace kiwi::commands {
 
-// A command tip (CommandSpec::tips).
+// For CommandSpec::tips.
 inline constexpr std::string_view kAnyReply = "nondeterministic_output";
 
 inline constexpr std::string_view kInvalidStreamId =
     "ERR Invalid stream ID specified as stream command argument";
 
-// Reads "ms-seq", or "ms" with a default for the rest. False: it is no id. Accepts what Redis does,
-// spaces and leading zeros included.
 struct StreamIdForm {
-  uint64_t missing_seq = 0;
-  bool may_be_end = false;  // "-" and "+" are the lowest and the greatest id
-  bool* any_seq = nullptr;  // "ms-*" is accepted, and noted here
+  uint64_t missing_seq = 0;  // The sequence number of an id without one.
+  bool may_be_end = false;   // Accepts "-" and "+" for the lowest and the highest id.
+  bool* any_seq = nullptr;   // If not null, accepts "ms-*" and sets the flag for it.
 };
+// Parses "ms-seq" or "ms". Like Redis, accepts spaces and leading zeros.
 bool ParseStreamId(std::string_view text, keyspace::StreamId* id, StreamIdForm form = {});
-
-// False: the error is written.
+keyspace::StreamId NextStreamId(ArgParser& parser, StreamIdForm form = {});
 bool StreamIdArg(Context& ctx, std::string_view text, keyspace::StreamId* id);
-// Reads the ends of an interval, either of which "(" excludes.
+// Parses the ends of an interval. A leading "(" excludes an end.
 bool StreamIntervalArg(Context& ctx, std::string_view from, std::string_view to,
                        keyspace::StreamRange* range);
 bool StreamStartArg(Context& ctx, std::string_view from, keyspace::StreamId* start);
 
 void ReplyStreamId(protocol::ReplyWriter& reply, keyspace::StreamId id);
 std::string StreamIdText(keyspace::StreamId id);
-// The id and an array of its fields and values.
+// Replies with the id and an array of the entry's fields and values.
 void ReplyStreamEntry(protocol::ReplyWriter& reply, const keyspace::StreamEntry& entry);
-// An array of entries. False: the handler returns, for the read will run again elsewhere.
+// Replies with an array of entries, deferring a large one. On false the handler must return, and
+// the read runs again on a worker.
 [[nodiscard]] bool ReplyStreamRange(Context& ctx, const keyspace::StreamEntries& entries,
                                     const keyspace::StreamRange& range);
 
-// "NOGROUP No such key 'k' or consumer group 'g'", and `behind` it.
+// "NOGROUP No such key 'k' or consumer group 'g'", followed by `suffix`.
 std::string NoGroupError(std::string_view key, std::string_view group,
-                         std::string_view behind = {});
+                         std::string_view suffix = {});
 // "NOGROUP No such consumer group 'g' for key name 'k'"
 std::string NoSuchGroupError(std::string_view key, std::string_view group);
-// Finds a group that must exist. False: the error is written.
+// Finds a group that must exist.
 bool FindStreamGroup(Context& ctx, std::string_view key, std::string_view name,
                      const keyspace::Stream** stream, const keyspace::StreamGroup** group);
 
-// Finds the consumer that a command reads or claims for, or creates it.
-keyspace::StreamConsumer& SeeConsumer(Context& ctx, keyspace::StreamGroup& group,
-                                      std::string_view name);
+struct SeenConsumer {
+  keyspace::StreamConsumer& consumer;
+  bool created;
+};
+// Finds or creates the consumer that a command reads or claims for, and marks it as seen now.
+SeenConsumer SeeConsumer(Context& ctx, keyspace::StreamGroup& group, std::string_view name);
 
 // Tells Redis replicas up to which id the group has read.
 void NoteGroupPosition(const Context& ctx, std::string_view key,
                        const keyspace::StreamGroup& group);
-// Notes as effects (effects.h) that these entries are pending for the consumer now, and that it exists.
+// Tells Redis replicas that the consumer exists, and that these entries are now pending for it.
 void NotePending(const Context& ctx, std::string_view key, const keyspace::StreamGroup& group,
-                 std::string_view consumer, std::span<const keyspace::StreamId> ids);
+                 const SeenConsumer& seen, std::span<const keyspace::StreamId> ids);
 
-// A time of the replicated clock, as clients see it.
+// Converts a time of the replicated clock to Unix time.
 inline int64_t ShownUnixMs(const Context& ctx, int64_t at_ms) {
   return ctx.db.access().ToUnixMs(at_ms);
 }
-// Returns how long ago that was, in milliseconds.
+// Returns the milliseconds since a time of the replicated clock.
 inline int64_t ShownIdleMs(const Context& ctx, int64_t since_ms) {
   return std::max<int64_t>(ctx.display_ms() - since_ms, 0);
 }

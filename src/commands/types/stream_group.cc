@@ -40,24 +40,21 @@ struct GroupOptions {
 };
 
 bool ParseGroupOptions(Context& ctx, bool creates, GroupOptions* options) {
-  for (size_t at = 5; at < ctx.args.size(); ++at) {
-    if (creates && EqualsIgnoreCase(ctx.args[at], "mkstream")) {
-      options->make_stream = true;
-    } else if (EqualsIgnoreCase(ctx.args[at], "entriesread") && at + 1 < ctx.args.size()) {
-      if (!IntArg(ctx, ctx.args[++at], &options->entries_read)) return false;
-      if (options->entries_read < StreamGroup::kUnknown) {
-        ctx.reply.Error("ERR value for ENTRIESREAD must be positive or -1");
-        return false;
-      }
-    } else {
-      ReplySubcommandError(ctx, "XGROUP");
-      return false;
+  ArgParser parser(ctx.args, 5);
+  while (parser.More()) {
+    if (parser.Eat("entriesread", 1)) {
+      options->entries_read = parser.Int();
+      parser.Require(options->entries_read >= StreamGroup::kUnknown,
+                     "ERR value for ENTRIESREAD must be positive or -1");
+    } else if (!creates || !parser.EatFlag("mkstream", &options->make_stream)) {
+      parser.Reject(SubcommandError(ctx.args, "XGROUP"));
     }
   }
-  return true;
+  return parser.Check(ctx);
 }
 
-// Finds the stream of an XGROUP command, which must exist. False: the error is written.
+// Finds the stream of an XGROUP command. Returns false after replying with an error if it is
+// missing.
 bool FindStream(Context& ctx, const Stream** stream) {
   const Object* object = nullptr;
   if (!FindOfType(ctx, ctx.args[2], Type::kStream, &object)) return false;
@@ -71,7 +68,8 @@ bool FindStream(Context& ctx, const Stream** stream) {
   return true;
 }
 
-// Finds the group of an XGROUP command, which must exist. False: the error is written.
+// Finds the group of an XGROUP command. Returns false after replying with an error if it is
+// missing.
 bool FindGroup(Context& ctx, const StreamGroup** group) {
   const Stream* stream = nullptr;
   if (!FindStream(ctx, &stream)) return false;
@@ -191,62 +189,42 @@ struct ClaimArgs {
   std::vector<StreamId> ids;
   StreamId last_id;
   int64_t delivered_ms = 0;
-  int64_t deliveries = -1;  // below 0: one more than before
+  int64_t deliveries = -1;  // If negative, the count is incremented.
   bool force = false;
   bool only_ids = false;
 };
 
-bool MinIdleArg(Context& ctx, std::string_view command, int64_t* min_idle_ms) {
-  if (ParseInt64(ctx.args[4], min_idle_ms)) return true;
-  ctx.reply.Error("ERR Invalid min-idle-time argument for " + std::string(command));
-  return false;
-}
-
-// Reads the number behind one of XCLAIM's options.
-bool ClaimNumberArg(Context& ctx, std::string_view option, std::string_view text, int64_t* value) {
-  if (ParseInt64(text, value)) return true;
-  ctx.reply.Error("ERR Invalid " + std::string(option) + " option argument for XCLAIM");
-  return false;
-}
-
 bool ParseClaim(Context& ctx, ClaimArgs* claim) {
-  if (!MinIdleArg(ctx, "XCLAIM", &claim->min_idle_ms)) return false;
-  size_t at = 5;
-  for (StreamId id; at < ctx.args.size() && ParseStreamId(ctx.args[at], &id); ++at) {
+  ArgParser parser(ctx.args, 4);
+  claim->min_idle_ms = parser.Int("ERR Invalid min-idle-time argument for XCLAIM");
+  for (StreamId id; parser.More() && ParseStreamId(parser.Peek(), &id); parser.Next()) {
     claim->ids.push_back(id);
   }
   const int64_t now_ms = ctx.now_ms();
   claim->delivered_ms = now_ms;
-  for (; at < ctx.args.size(); ++at) {
-    const std::string_view option = ctx.args[at];
-    const bool has_value = at + 1 < ctx.args.size();
-    int64_t number = 0;
-    if (EqualsIgnoreCase(option, "force")) {
-      claim->force = true;
-    } else if (EqualsIgnoreCase(option, "justid")) {
-      claim->only_ids = true;
-    } else if (EqualsIgnoreCase(option, "idle") && has_value) {
-      if (!ClaimNumberArg(ctx, "IDLE", ctx.args[++at], &number)) return false;
-      const bool overflow = __builtin_sub_overflow(now_ms, number, &claim->delivered_ms);
+  while (parser.More()) {
+    if (parser.Eat("idle", 1)) {
+      const int64_t idle_ms = parser.Int("ERR Invalid IDLE option argument for XCLAIM");
+      const bool overflow = __builtin_sub_overflow(now_ms, idle_ms, &claim->delivered_ms);
       if (overflow) claim->delivered_ms = now_ms;
-    } else if (EqualsIgnoreCase(option, "time") && has_value) {
-      if (!ClaimNumberArg(ctx, "TIME", ctx.args[++at], &number)) return false;
-      claim->delivered_ms = number < 0 ? now_ms : ctx.db.access().FromUnixMs(number);
-    } else if (EqualsIgnoreCase(option, "retrycount") && has_value) {
-      if (!ClaimNumberArg(ctx, "RETRYCOUNT", ctx.args[++at], &claim->deliveries)) return false;
-    } else if (EqualsIgnoreCase(option, "lastid") && has_value) {
-      if (!StreamIdArg(ctx, ctx.args[++at], &claim->last_id)) return false;
-    } else {
-      ctx.reply.Error("ERR Unrecognized XCLAIM option '" + std::string(UpToNul(option)) + "'");
-      return false;
+    } else if (parser.Eat("time", 1)) {
+      const int64_t unix_ms = parser.Int("ERR Invalid TIME option argument for XCLAIM");
+      claim->delivered_ms = unix_ms < 0 ? now_ms : ctx.db.access().FromUnixMs(unix_ms);
+    } else if (parser.Eat("retrycount", 1)) {
+      claim->deliveries = parser.Int("ERR Invalid RETRYCOUNT option argument for XCLAIM");
+    } else if (parser.Eat("lastid", 1)) {
+      claim->last_id = NextStreamId(parser);
+    } else if (!parser.EatFlag("force", &claim->force) &&
+               !parser.EatFlag("justid", &claim->only_ids)) {
+      parser.Reject("ERR Unrecognized XCLAIM option '" + std::string(UpToNul(parser.Peek())) + "'");
     }
   }
-  // The clocks of clients may be ahead.
+  // A client's clock may be ahead of the cluster's.
   if (claim->delivered_ms < 0 || claim->delivered_ms > now_ms) claim->delivered_ms = now_ms;
-  return true;
+  return parser.Check(ctx);
 }
 
-// Makes a pending entry that of the consumer that claims.
+// Assigns an entry to the claiming consumer.
 void Claim(Context& ctx, const ClaimArgs& claim, StreamId id, StreamGroup& group,
            StreamConsumer& consumer) {
   consumer.active_ms = ctx.now_ms();
@@ -262,19 +240,19 @@ void Claim(Context& ctx, const ClaimArgs& claim, StreamId id, StreamGroup& group
   }
 }
 
-void NoteClaimed(const Context& ctx, const StreamGroup& group, std::span<const StreamId> claimed,
-                 std::span<const StreamId> gone) {
-  NotePending(ctx, ctx.args[1], group, ctx.args[3], claimed);
+void NoteClaimed(const Context& ctx, const StreamGroup& group, const SeenConsumer& seen,
+                 std::span<const StreamId> claimed, std::span<const StreamId> gone) {
+  NotePending(ctx, ctx.args[1], group, seen, claimed);
   for (const StreamId id : gone) {
     NoteEffect(ctx, "xack", ctx.args[1], group.name, StreamIdText(id));
   }
 }
 
-// Answers the claimed entries, or their ids.
+// Replies with the claimed entries or their ids. All of them must be in the stream.
 void ReplyClaimed(Context& ctx, const Stream& stream, const std::vector<StreamId>& ids,
                   bool only_ids) {
   ReplyBound bound(ctx);
-  StreamLookup entries(stream);  // which has them all
+  StreamLookup entries(stream);
   ctx.reply.Array(ids.size());
   for (const StreamId id : ids) {
     if (only_ids) {
@@ -293,11 +271,11 @@ void Xclaim(Context& ctx) {
   ClaimArgs claim;
   if (!ParseClaim(ctx, &claim)) return;
   std::vector<StreamId> claimed;
-  std::vector<StreamId> gone;  // from the stream, but were pending
+  std::vector<StreamId> gone;  // Pending, but deleted from the stream.
   StreamWriter stream(ctx.db, ctx.args[1], kGroups);
   StreamLookup entries(*stream);
   stream->ChangeGroup(ctx.args[2], [&](StreamGroup& group) {
-    StreamConsumer& consumer = SeeConsumer(ctx, group, ctx.args[3]);
+    const SeenConsumer seen = SeeConsumer(ctx, group, ctx.args[3]);
     if (claim.last_id > group.last_id) {
       group.last_id = claim.last_id;
       NoteGroupPosition(ctx, ctx.args[1], group);
@@ -310,33 +288,30 @@ void Xclaim(Context& ctx) {
       const PendingEntry* const entry = group.pending().Find(id);
       if (entry == nullptr && !claim.force) continue;
       if (entry != nullptr && ctx.now_ms() - entry->delivered_ms < claim.min_idle_ms) continue;
-      Claim(ctx, claim, id, group, consumer);
+      Claim(ctx, claim, id, group, seen.consumer);
       claimed.push_back(id);
     }
-    NoteClaimed(ctx, group, claimed, gone);
+    NoteClaimed(ctx, group, seen, claimed, gone);
   });
   ReplyClaimed(ctx, *stream, claimed, claim.only_ids);
 }
 
 bool ParseAutoclaim(Context& ctx, StreamId* start, int64_t* count, ClaimArgs* claim) {
   constexpr int64_t kCountMax = std::numeric_limits<int64_t>::max() / 16;
-  if (!MinIdleArg(ctx, "XAUTOCLAIM", &claim->min_idle_ms)) return false;
-  if (!StreamStartArg(ctx, ctx.args[5], start)) return false;
-  for (size_t at = 6; at < ctx.args.size(); ++at) {
-    if (EqualsIgnoreCase(ctx.args[at], "count") && at + 1 < ctx.args.size()) {
-      if (!ParseInt64(ctx.args[++at], count) || *count < 1 || *count > kCountMax) {
-        ctx.reply.Error("ERR COUNT must be > 0");
-        return false;
-      }
-    } else if (EqualsIgnoreCase(ctx.args[at], "justid")) {
-      claim->only_ids = true;
-    } else {
-      ctx.reply.Error(kSyntaxError);
-      return false;
+  constexpr std::string_view kBadCount = "ERR COUNT must be > 0";
+  ArgParser parser(ctx.args, 4);
+  claim->min_idle_ms = parser.Int("ERR Invalid min-idle-time argument for XAUTOCLAIM");
+  if (!parser.Check(ctx) || !StreamStartArg(ctx, parser.Next(), start)) return false;
+  while (parser.More()) {
+    if (parser.Eat("count", 1)) {
+      *count = parser.IntAtLeast(1, kBadCount);
+      parser.Require(*count <= kCountMax, kBadCount);
+    } else if (!parser.EatFlag("justid", &claim->only_ids)) {
+      parser.Reject();
     }
   }
   claim->delivered_ms = ctx.now_ms();
-  return true;
+  return parser.Check(ctx);
 }
 
 void Xautoclaim(Context& ctx) {
@@ -349,11 +324,11 @@ void Xautoclaim(Context& ctx) {
   const StreamGroup* found_group = nullptr;
   if (!FindStreamGroup(ctx, ctx.args[1], ctx.args[2], &found, &found_group)) return;
   std::vector<StreamId> claimed;
-  std::vector<StreamId> gone;  // from the stream
+  std::vector<StreamId> gone;  // Pending, but deleted from the stream.
   StreamWriter stream(ctx.db, ctx.args[1], kGroups);
   StreamLookup entries(*stream);
   stream->ChangeGroup(ctx.args[2], [&](StreamGroup& group) {
-    StreamConsumer& consumer = SeeConsumer(ctx, group, ctx.args[3]);
+    const SeenConsumer seen = SeeConsumer(ctx, group, ctx.args[3]);
     const PendingEntry* entry = group.pending().AtOrAfter(next);
     for (int64_t visits = count * kVisitedPerClaim; visits > 0 && count > 0 && entry != nullptr;
          --visits) {
@@ -364,7 +339,7 @@ void Xautoclaim(Context& ctx) {
         gone.push_back(id);
         --count;
       } else if (ctx.now_ms() - entry->delivered_ms >= claim.min_idle_ms) {
-        Claim(ctx, claim, id, group, consumer);
+        Claim(ctx, claim, id, group, seen.consumer);
         claimed.push_back(id);
         --count;
       }
@@ -372,7 +347,7 @@ void Xautoclaim(Context& ctx) {
       entry = next.Increment() ? group.pending().AtOrAfter(next) : nullptr;
     }
     next = entry == nullptr ? StreamId() : entry->id;
-    NoteClaimed(ctx, group, claimed, gone);
+    NoteClaimed(ctx, group, seen, claimed, gone);
   });
   ctx.reply.Array(3);
   ReplyStreamId(ctx.reply, next);
@@ -414,26 +389,20 @@ struct PendingArgs {
 };
 
 bool ParsePending(Context& ctx, PendingArgs* pending) {
-  size_t at = 3;
-  if (EqualsIgnoreCase(ctx.args[at], "idle")) {
-    if (!IntArg(ctx, ctx.args[4], &pending->min_idle_ms)) return false;
-    if (ctx.args.size() < 8) {
-      ctx.reply.Error(kSyntaxError);
-      return false;
-    }
-    at += 2;
-  }
-  int64_t count = 0;
-  if (!IntArg(ctx, ctx.args[at + 2], &count)) return false;
-  pending->range.limit = static_cast<uint64_t>(std::max<int64_t>(count, 0));
-  pending->has_consumer = at + 3 < ctx.args.size();
-  if (pending->has_consumer) pending->consumer = ctx.args[at + 3];
-  return StreamIntervalArg(ctx, ctx.args[at], ctx.args[at + 1], &pending->range);
+  ArgParser parser(ctx.args, 3);
+  if (parser.Eat("idle")) pending->min_idle_ms = parser.Int();
+  parser.Require(parser.rest().size() >= 3);
+  const std::string_view from = parser.Next();
+  const std::string_view to = parser.Next();
+  pending->range.limit = static_cast<uint64_t>(std::max<int64_t>(parser.Int(), 0));
+  pending->has_consumer = !parser.done();
+  pending->consumer = parser.Peek();
+  return parser.Check(ctx) && StreamIntervalArg(ctx, from, to, &pending->range);
 }
 
 void ReplyPending(Context& ctx, const StreamGroup& group, const PendingArgs& args) {
   std::vector<const PendingEntry*> found;
-  // False: no more are wanted.
+  // Returns false to stop.
   const auto take = [&](const PendingEntry& entry) {
     if (found.size() >= args.range.limit || entry.id > args.range.to) return false;
     Spend(ctx.budget, {.work = kElementWork / 10});
@@ -487,7 +456,7 @@ void ReplyNumber(ReplyWriter& reply, std::string_view name, int64_t number) {
   reply.Integer(number);
 }
 
-// Answers how far a group has read; null where that is unknown.
+// Replies with entries-read and lag, each null if it is unknown.
 void ReplyProgress(ReplyWriter& reply, const Stream& stream, const StreamGroup& group) {
   const auto reply_known = [&](std::string_view name, std::optional<int64_t> number) {
     reply.Bulk(name);
@@ -538,7 +507,8 @@ void InfoGroups(Context& ctx) {
   });
 }
 
-// One group of XINFO STREAM FULL, with up to `limit` pending entries of it and of each consumer.
+// Replies with one group of XINFO STREAM FULL. Lists up to `limit` pending entries for the group
+// and for each consumer.
 void ReplyWholeGroup(Context& ctx, const Stream& stream, const StreamGroup& group, uint64_t limit) {
   ReplyWriter& reply = ctx.reply;
   reply.Map(7);
@@ -589,25 +559,17 @@ void ReplyEdge(ReplyWriter& reply, std::string_view name, const Stream& stream, 
                  [&](const StreamEntry& entry) { ReplyStreamEntry(reply, entry); });
 }
 
-// Reads [FULL [COUNT count]]. False: the error is written.
+// Parses [FULL [COUNT count]].
 bool ParseFull(Context& ctx, bool* full, uint64_t* limit) {
-  constexpr int64_t kDefault = 10;
-  const Args options = ctx.args.subspan(3);
-  *full = !options.empty();
-  *limit = kDefault;
-  if (!*full) return true;
-  const bool valid = (options.size() == 1 || options.size() == 3) &&
-                     EqualsIgnoreCase(options[0], "full") &&
-                     (options.size() == 1 || EqualsIgnoreCase(options[1], "count"));
-  if (!valid) {
-    ReplySubcommandError(ctx, "XINFO");
-    return false;
+  ArgParser parser(ctx.args, 3);
+  *full = parser.Eat("full");
+  *limit = 10;
+  if (*full && parser.rest().size() == 2 && parser.Eat("count")) {
+    const int64_t count = parser.Int();
+    if (count >= 0) *limit = count == 0 ? UINT64_MAX : static_cast<uint64_t>(count);
   }
-  if (options.size() == 1) return true;
-  int64_t count = 0;
-  if (!IntArg(ctx, options[2], &count)) return false;
-  if (count >= 0) *limit = count == 0 ? UINT64_MAX : static_cast<uint64_t>(count);
-  return true;
+  if (!parser.done()) parser.Fail(SubcommandError(ctx.args, "XINFO"));
+  return parser.Check(ctx);
 }
 
 void InfoStream(Context& ctx) {
@@ -620,7 +582,8 @@ void InfoStream(Context& ctx) {
   const auto leaves = static_cast<int64_t>(stream.leaf_count());
   ctx.reply.Map(full ? 9 : 10);
   ReplyNumber(ctx.reply, "length", static_cast<int64_t>(stream.size()));
-  // There is no radix tree: these are the leaves, and about the nodes that Redis would have for them.
+  // Kiwi has no radix tree. It reports its leaves, and about as many nodes as Redis would need for
+  // them.
   ReplyNumber(ctx.reply, "radix-tree-keys", leaves);
   ReplyNumber(ctx.reply, "radix-tree-nodes", std::max<int64_t>(2 * leaves, 1));
   ReplyId(ctx.reply, "last-generated-id", stream.last_id);

@@ -1,14 +1,14 @@
-// XREAD and XREADGROUP. They never wait themselves.
-#include "commands/types/stream_read.h"
-
+// XREAD and XREADGROUP. The handlers never wait (core/blocking.h).
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <optional>
+#include <string>
+#include <vector>
 
-#include "base/numbers.h"
+#include "base/thresholds.h"
 #include "commands/core/blocking.h"
 #include "commands/core/budget.h"
-#include "commands/core/short_calls.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
@@ -30,114 +30,108 @@ using keyspace::StreamWriter;
 namespace {
 
 constexpr StreamId kUndelivered = StreamId::Max();  // ">"
-// A read that finds nothing is logged only if its consumer was last seen so long ago.
+// A read that finds nothing is logged only if its consumer was last seen at least this long ago.
 constexpr int64_t kSeenPrecisionMs = 1000;
 
 struct ReadArgs {
   bool grouped = false;  // XREADGROUP
-  std::string_view group;
-  std::string_view consumer;
-  std::optional<int64_t> block_ms;
+  std::string_view group = {};
+  std::string_view consumer = {};
+  std::optional<int64_t> block_ms = {};
   uint64_t limit = UINT64_MAX;
-  bool acknowledged = false;  // NOACK: what is delivered does not become pending
+  bool acknowledged = false;  // NOACK: delivered entries do not become pending.
   size_t keys_at = 0;
-  Args keys;
-  Args ids;
+  Args keys = {};
+  Args ids = {};
+  std::string error = {};
 };
 
-// Returns the position of STREAMS; 0: there is none. Goes through the options as ParseRead does.
-size_t FindStreams(Args args) {
-  for (size_t i = 1; i + 1 < args.size(); ++i) {
-    if (EqualsIgnoreCase(args[i], "streams")) return i;
-    if (EqualsIgnoreCase(args[i], "block") || EqualsIgnoreCase(args[i], "count")) {
-      ++i;
-    } else if (EqualsIgnoreCase(args[i], "group")) {
-      i += 2;
-    } else if (!EqualsIgnoreCase(args[i], "noack")) {
-      return 0;
-    }
-  }
-  return 0;
+int64_t NextBlockMs(ArgParser& parser) {
+  const int64_t timeout_ms = parser.Int("ERR timeout is not an integer or out of range");
+  parser.Require(timeout_ms >= 0, "ERR timeout is negative");
+  parser.Require(timeout_ms <= kTimeoutMsMax, kTimeoutOutOfRange);
+  return timeout_ms;
 }
 
-bool FindStreamKeys(Args args, std::vector<int>* positions) {
-  const size_t streams = FindStreams(args);
-  const size_t behind = args.size() - streams - 1;
-  if (streams == 0 || behind % 2 != 0) return false;
-  for (size_t i = 0; i < behind / 2; ++i) positions->push_back(static_cast<int>(streams + 1 + i));
-  return true;
-}
-
-// Returns an error, or nothing.
-std::string_view ParseBlock(std::string_view text, ReadArgs* read) {
-  int64_t timeout = 0;
-  if (!ParseInt64(text, &timeout)) return "ERR timeout is not an integer or out of range";
-  if (timeout < 0) return "ERR timeout is negative";
-  if (timeout > kTimeoutMsMax) return kTimeoutOutOfRange;
-  read->block_ms = timeout;
-  return {};
-}
-
-std::string ParseStreams(Args args, size_t at, ReadArgs* read) {
-  const Args behind = args.subspan(at);
-  if (behind.size() % 2 != 0) {
-    return fmt::format(
+// Parses the keys and ids after STREAMS.
+void ParseStreams(ArgParser& parser, ReadArgs* read) {
+  const Args rest = parser.rest();
+  if (rest.size() % 2 != 0) {
+    return parser.Fail(fmt::format(
         "ERR Unbalanced '{}' list of streams: for each stream key an ID or '{}' must be specified.",
-        read->grouped ? "xreadgroup" : "xread", read->grouped ? '>' : '$');
+        read->grouped ? "xreadgroup" : "xread", read->grouped ? '>' : '$'));
   }
-  read->keys_at = at;
-  read->keys = behind.first(behind.size() / 2);
-  read->ids = behind.subspan(behind.size() / 2);
-  if (read->grouped && read->group.data() == nullptr) {
-    return "ERR Missing GROUP option for XREADGROUP";
-  }
-  return {};
+  read->keys_at = parser.position();
+  read->keys = rest.first(rest.size() / 2);
+  read->ids = rest.subspan(rest.size() / 2);
+  parser.Require(!read->grouped || read->group.data() != nullptr,
+                 "ERR Missing GROUP option for XREADGROUP");
 }
 
-// Returns an error, or nothing.
-std::string ParseRead(Args args, ReadArgs* read) {
-  read->grouped = args[0].size() == std::string_view("xreadgroup").size();
-  for (size_t i = 1; i < args.size(); ++i) {
-    const std::string_view option = args[i];
-    const size_t behind = args.size() - i - 1;
-    if (EqualsIgnoreCase(option, "block") && behind > 0) {
-      const std::string_view error = ParseBlock(args[++i], read);
-      if (!error.empty()) return std::string(error);
-    } else if (EqualsIgnoreCase(option, "count") && behind > 0) {
-      int64_t count = 0;
-      if (!ParseInt64(args[++i], &count)) return std::string(kNotInteger);
-      read->limit = count > 0 ? static_cast<uint64_t>(count) : UINT64_MAX;
-    } else if (EqualsIgnoreCase(option, "streams") && behind > 0) {
-      return ParseStreams(args, i + 1, read);
-    } else if (EqualsIgnoreCase(option, "group") && behind > 1) {
-      if (!read->grouped) {
-        return "ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.";
-      }
-      read->group = args[++i];
-      read->consumer = args[++i];
-    } else if (EqualsIgnoreCase(option, "noack")) {
-      if (!read->grouped) {
-        return "ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.";
-      }
-      read->acknowledged = true;
+// Parses all arguments. Finds the keys even after an option with a wrong value.
+ReadArgs ParseRead(Args args, bool grouped) {
+  ReadArgs read = {.grouped = grouped};
+  ArgParser parser(args, 1);
+  const auto eat_group_option = [&](std::string_view word, std::string_view name, size_t values) {
+    if (!parser.Eat(word, values)) return false;
+    if (!grouped) {
+      parser.Fail(fmt::format(
+          "ERR The {} option is only supported by XREADGROUP. You called XREAD instead.", name));
+    }
+    return true;
+  };
+  for (;;) {
+    if (parser.Eat("block", 1)) {
+      read.block_ms = NextBlockMs(parser);
+    } else if (parser.Eat("count", 1)) {
+      const int64_t count = parser.Int();
+      read.limit = count > 0 ? static_cast<uint64_t>(count) : UINT64_MAX;
+    } else if (eat_group_option("group", "GROUP", 2)) {
+      read.group = parser.Next();
+      read.consumer = parser.Next();
+    } else if (eat_group_option("noack", "NOACK", 0)) {
+      read.acknowledged = true;
     } else {
       break;
     }
   }
-  return std::string(kSyntaxError);
+  parser.Eat("streams", 1) ? ParseStreams(parser, &read) : parser.Fail();
+  read.error = parser.error();
+  return read;
 }
 
-// Finds what "$" and "+" mean. False: the text is neither.
+template <bool kGrouped>
+bool FindStreamKeys(Args args, std::vector<int>* positions) {
+  const ReadArgs read = ParseRead(args, kGrouped);
+  for (size_t i = 0; i < read.keys.size(); ++i) {
+    positions->push_back(static_cast<int>(read.keys_at + i));
+  }
+  return !read.keys.empty();
+}
+
+template <bool kGrouped>
+bool AsksForFewEntries(Args args) {
+  return ParseRead(args, kGrouped).limit <= kShortCount;
+}
+
+template <bool kGrouped>
+std::optional<int64_t> BlockMs(Args args) {
+  const ReadArgs read = ParseRead(args, kGrouped);
+  return read.error.empty() ? read.block_ms : std::nullopt;
+}
+
+// Resolves "$" and "+". Returns false for any other text.
 bool MomentId(std::string_view text, const Stream* stream, StreamId* id) {
   text = UpToNul(text);
   if (text != "$" && text != "+") return false;
   const bool from_start = stream == nullptr || (text == "+" && stream->size() == 0);
   *id = from_start ? StreamId() : stream->last_id;
-  if (text == "+" && !from_start) id->Decrement();  // The entry with the last id is answered.
+  if (text == "+" && !from_start) id->Decrement();  // The reply starts with the last entry.
   return true;
 }
 
-// Reads the id behind which entries are wanted. Returns an error, or nothing.
+// Finds the id after which the i-th stream is read. Returns the text of an error, or an empty
+// string.
 std::string ResolveId(const ReadArgs& read, size_t i, const Object* object, StreamId* id) {
   if (object != nullptr && object->type() != keyspace::Type::kStream)
     return std::string(kWrongType);
@@ -166,25 +160,26 @@ std::string ResolveId(const ReadArgs& read, size_t i, const Object* object, Stre
   return ParseStreamId(read.ids[i], id) ? std::string() : std::string(kInvalidStreamId);
 }
 
-// Returns whether there is anything to answer for this stream.
-bool HasEntries(const ReadArgs& read, const Stream& stream, StreamId behind) {
-  if (!read.grouped) return stream.size() > 0 && stream.last_entry() > behind;
-  if (behind != kUndelivered) return true;  // the consumer's history, even if it is empty
+// Returns true if the reply has an element for this stream.
+bool HasEntries(const ReadArgs& read, const Stream& stream, StreamId after) {
+  if (!read.grouped) return stream.size() > 0 && stream.last_entry() > after;
+  if (after != kUndelivered) return true;  // The consumer's history, even if it is empty.
   return stream.size() > 0 && stream.last_entry() > stream.FindGroup(read.group)->last_id;
 }
 
-// Returns true if the call must run: to answer entries, to create its consumer, or to note that
-// the consumer is alive.
-bool HasWork(const ReadArgs& read, const Db& db, const Stream& stream, StreamId behind) {
-  if (HasEntries(read, stream, behind)) return true;
+// Returns true if the call must run: to return entries, to create its consumer, or to note that the
+// consumer is alive.
+bool HasWork(const ReadArgs& read, const Db& db, const Stream& stream, StreamId after) {
+  if (HasEntries(read, stream, after)) return true;
   if (!read.grouped) return false;
   const StreamConsumer* const consumer = stream.FindGroup(read.group)->FindConsumer(read.consumer);
   return consumer == nullptr || consumer->seen_ms <= db.display_ms() - kSeenPrecisionMs;
 }
 
+template <bool kGrouped>
 bool IsReady(Args args, const Db& db) {
-  ReadArgs read;
-  if (!ParseRead(args, &read).empty() || !read.block_ms) return true;
+  const ReadArgs read = ParseRead(args, kGrouped);
+  if (!read.error.empty() || !read.block_ms) return true;
   for (size_t i = 0; i < read.keys.size(); ++i) {
     const Object* const object = db.FindNoTouch(read.keys[i]);
     StreamId id;
@@ -198,15 +193,15 @@ bool IsReady(Args args, const Db& db) {
 struct StreamResult {
   bool any = false;
   StreamRange range;
-  std::optional<std::vector<StreamId>> history;  // instead of the range: pending entries
+  std::optional<std::vector<StreamId>> history;  // Pending entries, in place of the range.
 };
 
 // --- XREADGROUP ---
 
-// Hands the next entries that no consumer of the group was given to this one.
+// Delivers the next entries that no consumer of the group has received yet.
 StreamRange Deliver(Context& ctx, const ReadArgs& read, size_t i, const Stream& stream,
-                    StreamGroup& group) {
-  StreamConsumer& consumer = SeeConsumer(ctx, group, read.consumer);
+                    StreamGroup& group, const SeenConsumer& seen) {
+  StreamConsumer& consumer = seen.consumer;
   StreamRange range{.from = group.last_id, .limit = read.limit};
   range.from.Increment();
   std::vector<StreamId> delivered;
@@ -221,18 +216,18 @@ StreamRange Deliver(Context& ctx, const ReadArgs& read, size_t i, const Stream& 
     pending.deliveries = 1;
   });
   range.to = group.last_id;
-  NotePending(ctx, read.keys[i], group, read.consumer, delivered);
+  NotePending(ctx, read.keys[i], group, seen, delivered);
   NoteGroupPosition(ctx, read.keys[i], group);
   return range;
 }
 
-// Delivers again what is pending for the consumer behind an id.
+// Redelivers the consumer's pending entries after an id.
 std::vector<StreamId> DeliverAgain(Context& ctx, const ReadArgs& read, size_t i,
-                                   const Stream& stream, StreamId behind, StreamGroup& group) {
-  StreamConsumer& consumer = SeeConsumer(ctx, group, read.consumer);
+                                   const Stream& stream, StreamId after, StreamGroup& group,
+                                   const SeenConsumer& seen) {
   std::vector<StreamId> ids;
-  behind.Increment();
-  consumer.pending.VisitFrom(behind, [&](const StreamId& id) {
+  after.Increment();
+  seen.consumer.pending.VisitFrom(after, [&](const StreamId& id) {
     Spend(ctx.budget, CostOfPending(read.consumer, /*is_new=*/false));
     ids.push_back(id);
     return ids.size() < read.limit;
@@ -246,23 +241,23 @@ std::vector<StreamId> DeliverAgain(Context& ctx, const ReadArgs& read, size_t i,
     pending.delivered_ms = ctx.now_ms();
     ++pending.deliveries;
   }
-  NotePending(ctx, read.keys[i], group, read.consumer, delivered);
+  NotePending(ctx, read.keys[i], group, seen, delivered);
   return ids;
 }
 
-StreamResult ReadGroup(Context& ctx, const ReadArgs& read, size_t i, StreamId behind) {
+StreamResult ReadGroup(Context& ctx, const ReadArgs& read, size_t i, StreamId after) {
   const Stream& before = StreamOf(*ctx.db.FindNoTouch(read.keys[i]));
-  if (!HasWork(read, ctx.db, before, behind)) return {};
-  StreamResult found{.any = HasEntries(read, before, behind), .range = {}, .history = {}};
+  if (!HasWork(read, ctx.db, before, after)) return {};
+  StreamResult found{.any = HasEntries(read, before, after), .range = {}, .history = {}};
   StreamWriter stream(ctx.db, read.keys[i], StreamWriter::Of::kGroups);
   stream->ChangeGroup(read.group, [&](StreamGroup& group) {
+    const SeenConsumer seen = SeeConsumer(ctx, group, read.consumer);
     if (!found.any) {
-      SeeConsumer(ctx, group, read.consumer);
-      NotePending(ctx, read.keys[i], group, read.consumer, {});
-    } else if (behind == kUndelivered) {
-      found.range = Deliver(ctx, read, i, *stream, group);
+      NotePending(ctx, read.keys[i], group, seen, {});
+    } else if (after == kUndelivered) {
+      found.range = Deliver(ctx, read, i, *stream, group, seen);
     } else {
-      found.history = DeliverAgain(ctx, read, i, *stream, behind, group);
+      found.history = DeliverAgain(ctx, read, i, *stream, after, group, seen);
     }
   });
   return found;
@@ -284,20 +279,20 @@ void ReplyHistory(Context& ctx, const Stream& stream, const std::vector<StreamId
 
 // --- both ---
 
-StreamResult ReadStream(Context& ctx, const ReadArgs& read, size_t i, StreamId behind) {
+StreamResult ReadStream(Context& ctx, const ReadArgs& read, size_t i, StreamId after) {
   const Object* const object = ctx.db.FindNoTouch(read.keys[i]);
-  if (object == nullptr || !HasEntries(read, StreamOf(*object), behind)) return {};
-  StreamRange range{.from = behind, .limit = read.limit};
+  if (object == nullptr || !HasEntries(read, StreamOf(*object), after)) return {};
+  StreamRange range{.from = after, .limit = read.limit};
   range.from.Increment();
   return {.any = true, .range = range, .history = {}};
 }
 
-// Finds behind which ids entries are wanted. Replies with an error if the arguments make no sense.
-bool FindIds(Context& ctx, ReadArgs* read, std::vector<StreamId>* ids) {
-  std::string error = ParseRead(ctx.args, read);
-  ids->resize(read->keys.size());
+// Finds the id after which each stream is read. Returns false after replying with an error.
+bool FindIds(Context& ctx, const ReadArgs& read, std::vector<StreamId>* ids) {
+  std::string error = read.error;
+  ids->resize(read.keys.size());
   for (size_t i = 0; i < ids->size() && error.empty(); ++i) {
-    error = ResolveId(*read, i, ctx.db.Find(read->keys[i]), &(*ids)[i]);
+    error = ResolveId(read, i, ctx.db.Find(read.keys[i]), &(*ids)[i]);
   }
   if (!error.empty()) ctx.reply.Error(error);
   return error.empty();
@@ -305,9 +300,9 @@ bool FindIds(Context& ctx, ReadArgs* read, std::vector<StreamId>* ids) {
 
 // A consumer that polls costs at most one log entry a second while there are no entries for it.
 bool ReadsNothing(Context& ctx) {
-  ReadArgs read;
+  const ReadArgs read = ParseRead(ctx.args, /*grouped=*/true);
   std::vector<StreamId> ids;
-  if (!FindIds(ctx, &read, &ids)) return true;
+  if (!FindIds(ctx, read, &ids)) return true;
   for (size_t i = 0; i < ids.size(); ++i) {
     if (HasWork(read, ctx.db, StreamOf(*ctx.db.FindNoTouch(read.keys[i])), ids[i])) return false;
   }
@@ -315,10 +310,11 @@ bool ReadsNothing(Context& ctx) {
   return true;
 }
 
+template <bool kGrouped>
 void Read(Context& ctx) {
-  ReadArgs read;
+  const ReadArgs read = ParseRead(ctx.args, kGrouped);
   std::vector<StreamId> ids;
-  if (!FindIds(ctx, &read, &ids)) return;
+  if (!FindIds(ctx, read, &ids)) return;
 
   // If a key is given twice, the second read gets what the first one left.
   std::vector<StreamResult> found(ids.size());
@@ -344,11 +340,11 @@ void Read(Context& ctx) {
   }
 }
 
-// An entry serves all who read the stream …
+// A new entry serves all clients that wait in XREAD.
 size_t AllReaders(const Object& /*stream*/, std::string_view /*queue*/) {
   return Blocking::kAllClients;
 }
-// … and one client of each group; what it leaves is for the next one. Without the group all are told so.
+// A new entry serves one client of each group. The next client gets what that one leaves.
 size_t GroupReaders(const Object& stream, std::string_view queue) {
   const StreamGroup* const group = StreamOf(stream).FindGroup(queue);
   if (group == nullptr) return Blocking::kGone;
@@ -360,22 +356,33 @@ uint64_t LastId(const Object& stream) {
   return id.ms * 0x9e3779b97f4a7c15ULL + id.seq;
 }
 
+// Replaces each "$" of XREAD by the stream's present last id, so that later attempts mean the same.
+std::vector<std::string> WithConcreteStreamIds(Args args, const Db& db) {
+  std::vector<std::string> concrete(args.begin(), args.end());
+  const ReadArgs read = ParseRead(args, /*grouped=*/false);
+  for (size_t i = 0; i < read.keys.size() && read.error.empty(); ++i) {
+    const Object* const object = db.FindNoTouch(read.keys[i]);
+    if (object != nullptr && object->type() != keyspace::Type::kStream) continue;
+    if (UpToNul(read.ids[i]) != "$") continue;
+    concrete[read.keys_at + read.keys.size() + i] =
+        StreamIdText(object != nullptr ? StreamOf(*object).last_id : StreamId());
+  }
+  return concrete;
+}
+
+std::string QueueOfGroup(Args args) { return std::string(ParseRead(args, /*grouped=*/true).group); }
+
 constexpr Blocking kReads{.type = keyspace::Type::kStream,
                           .servable = AllReaders,
                           .version = LastId,
-                          .ready = IsReady,
-                          .timeout_ms = StreamBlockMs,
+                          .ready = IsReady<false>,
+                          .timeout_ms = BlockMs<false>,
                           .resolve = WithConcreteStreamIds};
 constexpr Blocking kGroupReads{.type = keyspace::Type::kStream,
                                .servable = GroupReaders,
-                               .ready = IsReady,
-                               .timeout_ms = StreamBlockMs,
-                               .queue =
-                                   [](Args args) {
-                                     ReadArgs read;
-                                     ParseRead(args, &read);
-                                     return std::string(read.group);
-                                   },
+                               .ready = IsReady<true>,
+                               .timeout_ms = BlockMs<true>,
+                               .queue = QueueOfGroup,
                                .needs_key = true};
 
 constexpr KeySpec kXreadKeys[] = {
@@ -388,19 +395,19 @@ constexpr KeySpec kXreadgroupKeys[] = {
 constexpr std::string_view kReadCost = "O(M) where M is the number of entries returned";
 
 constexpr CommandSpec kStreamReadCommands[] = {
-    Spec("xread", Read, -4, kReadOnly | kBlocking | kMovableKeys | kCheap,
-         {.key_specs = kXreadKeys, .find_keys = FindStreamKeys},
+    Spec("xread", Read<false>, -4, kReadOnly | kBlocking | kMovableKeys | kCheap,
+         {.key_specs = kXreadKeys, .find_keys = FindStreamKeys<false>},
          {"[COUNT count] [BLOCK milliseconds] STREAMS key... id...", "5.0.0", kReadCost,
           "Returns the entries behind an id of each stream, or waits for some."},
-         {.blocking = &kReads, .is_short = AsksForFewEntries}),
-    Spec("xreadgroup", Read, -7, kWrite | kBlocking | kMovableKeys | kCheap,
-         {.key_specs = kXreadgroupKeys, .find_keys = FindStreamKeys},
+         {.blocking = &kReads, .is_short = AsksForFewEntries<false>}),
+    Spec("xreadgroup", Read<true>, -7, kWrite | kBlocking | kMovableKeys | kCheap,
+         {.key_specs = kXreadgroupKeys, .find_keys = FindStreamKeys<true>},
          {"GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key... id...",
           "5.0.0", kReadCost,
           "Gives undelivered entries to a consumer of a group, or waits for some."},
          {.blocking = &kGroupReads,
           .no_op = {ReadsNothing},
-          .is_short = AsksForFewEntries,
+          .is_short = AsksForFewEntries<true>,
           .events = {'t'},
           .effect = effects::AsNoted,
           .cost = MeteredCost,
@@ -408,27 +415,6 @@ constexpr CommandSpec kStreamReadCommands[] = {
 };
 
 }  // namespace
-
-std::optional<int64_t> StreamBlockMs(Args args) {
-  ReadArgs read;
-  return ParseRead(args, &read).empty() ? read.block_ms : std::nullopt;
-}
-
-std::vector<std::string> WithConcreteStreamIds(Args args, const Db& db) {
-  std::vector<std::string> concrete(args.begin(), args.end());
-  ReadArgs read;
-  if (!ParseRead(args, &read).empty() || read.grouped) return concrete;
-  for (size_t i = 0; i < read.keys.size(); ++i) {
-    const Object* const object = db.FindNoTouch(read.keys[i]);
-    if (object != nullptr && object->type() != keyspace::Type::kStream) continue;
-    StreamId id;
-    if (UpToNul(read.ids[i]) != "$") continue;
-    if (object != nullptr) id = StreamOf(*object).last_id;
-    concrete[read.keys_at + read.keys.size() + i] =
-        std::to_string(id.ms) + "-" + std::to_string(id.seq);
-  }
-  return concrete;
-}
 
 Family StreamReadCommands() { return {Group::kStream, kStreamReadCommands}; }
 

@@ -14,10 +14,9 @@
 #include "base/numbers.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
-#include "commands/core/growth.h"
-#include "commands/core/large_reply.h"
-#include "commands/core/set_options.h"
-#include "commands/core/short_calls.h"
+#include "commands/core/deferred_reply.h"
+#include "commands/core/expiry_args.h"
+#include "commands/core/key_events.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "keyspace/types/string_value.h"
@@ -33,7 +32,8 @@ using protocol::ReplyWriter;
 
 // --- whole values ---
 
-// Writes the value or null. False: not a string, the error is written; or as ReplyString.
+// Replies with the value or null. Returns false if the key holds another type, or if ReplyString
+// does.
 bool ReplyGet(Context& ctx, std::string_view key, const Object** object) {
   if (!FindOfType(ctx, key, Type::kString, object)) return false;
   if (*object == nullptr) {
@@ -44,7 +44,7 @@ bool ReplyGet(Context& ctx, std::string_view key, const Object** object) {
   return ReplyString(ctx, **object, budget);
 }
 
-// A value whose time has already come is not stored, and the old one expires.
+// If `at_ms` has already passed, stores nothing and expires the old value.
 void SetUntil(Context& ctx, std::string_view key, std::string_view value, int64_t at_ms) {
   if (at_ms != kNoExpiry && at_ms <= ctx.now_ms()) {
     ctx.db.SetExpiry(key, at_ms);
@@ -53,12 +53,26 @@ void SetUntil(Context& ctx, std::string_view key, std::string_view value, int64_
   }
 }
 
+// IFEQ, IFNE, IFDEQ or IFDNE, which compare a key's string with the next argument.
+struct Comparison {
+  bool wants_equal = true;
+  bool of_digest = false;
+};
+constexpr Keyword<Comparison> kComparisons[] = {
+    {"ifeq", {}},
+    {"ifne", {.wants_equal = false}},
+    {"ifdeq", {.of_digest = true}},
+    {"ifdne", {.wants_equal = false, .of_digest = true}}};
+
+constexpr KeyEvent kExpireEvent = {'g', "expire"};
+constexpr KeyEvent kPersistEvent = {'g', "persist"};
+
 constexpr size_t kDigestDigits = 16;
 
 // Returns the XXH3 hash of a string in hexadecimal digits, as Redis computes it.
 std::string DigestOf(std::string_view bytes) { return fmt::format("{:016x}", Hash64(bytes, 0)); }
 
-// Returns whether the string meets the comparison, or nullopt if an error is written.
+// Returns whether the string meets the comparison, or nullopt after replying with an error.
 std::optional<bool> Meets(Context& ctx, const Object& object, Comparison comparison,
                           std::string_view operand) {
   keyspace::StringScratch scratch;
@@ -79,92 +93,58 @@ enum class OptionsOf : uint8_t { kSet, kMsetex, kGetex };
 
 // The options of SET, MSETEX and GETEX.
 struct ValueOptions {
-  bool nx = false;
-  bool xx = false;
+  std::optional<bool> must_exist;  // NX, XX
   bool get = false;
-  bool keep_ttl = false;
-  bool persist = false;
-  std::string_view expire = {};  // null: none
-  std::string_view expire_option = {};
-  ExpireUnit unit;
+  ExpiryOption expiry;  // Its keyword is PERSIST for GETEX, and otherwise KEEPTTL.
   std::optional<Comparison> comparison;
-  std::string_view operand = {};  // The comparison applies to this argument.
+  std::string_view operand;  // Of the comparison.
 };
 
-// The expiry options exclude each other, but each may be repeated; the last one counts.
-bool TakeExpire(std::string_view option, std::string_view value, ValueOptions* options) {
-  static constexpr struct {
-    std::string_view name;
-    ExpireUnit unit;
-  } kUnits[] = {{"ex", {true, true}},
-                {"px", {false, true}},
-                {"exat", {true, false}},
-                {"pxat", {false, false}}};
-  if (options->keep_ttl || options->persist) return false;
-  for (const auto& [name, unit] : kUnits) {
-    if (!EqualsIgnoreCase(option, name)) continue;
-    if (!options->expire_option.empty() && options->expire_option != name) return false;
-    options->expire_option = name;
-    options->expire = value;
-    options->unit = unit;
-    return true;
-  }
-  return false;
-}
-
-bool TakeComparison(std::string_view option, std::string_view operand, ValueOptions* options) {
-  if (options->nx || options->xx || options->comparison) return false;
-  options->comparison = ComparisonNamed(option);
-  options->operand = operand;
-  return options->comparison.has_value();
-}
-
-bool TakeSetFlag(std::string_view option, OptionsOf command, ValueOptions* options) {
-  const bool compares = options->comparison.has_value();
-  if (EqualsIgnoreCase(option, "nx") && !options->xx && !compares) return options->nx = true;
-  if (EqualsIgnoreCase(option, "xx") && !options->nx && !compares) return options->xx = true;
-  if (EqualsIgnoreCase(option, "get") && command == OptionsOf::kSet) return options->get = true;
-  if (EqualsIgnoreCase(option, "keepttl") && options->expire_option.empty()) {
-    return options->keep_ttl = true;
-  }
-  return false;
-}
-
-bool TakePersist(std::string_view option, ValueOptions* options) {
-  if (!EqualsIgnoreCase(option, "persist") || !options->expire_option.empty()) return false;
-  return options->persist = true;
-}
-
-bool ParseStringOptions(Context& ctx, size_t first, OptionsOf command, ValueOptions* options) {
-  for (size_t i = first; i < ctx.args.size(); ++i) {
-    const std::string_view option = ctx.args[i];
-    if (command == OptionsOf::kGetex ? TakePersist(option, options)
-                                     : TakeSetFlag(option, command, options)) {
-      continue;
+// Goes on after an error, because ACL must see GET even in a malformed call.
+ValueOptions ParseValueOptions(ArgParser& parser, OptionsOf command) {
+  static constexpr Keyword<bool> kConditions[] = {{"nx", false}, {"xx", true}};
+  const bool is_set = command == OptionsOf::kSet;
+  const bool is_getex = command == OptionsOf::kGetex;
+  ValueOptions options;
+  while (!parser.done()) {
+    if (options.expiry.Eat(parser, is_getex ? "persist" : "keepttl")) continue;
+    if (!is_getex && parser.EatExclusive(kConditions, &options.must_exist)) continue;
+    if (is_set && parser.EatFlag("get", &options.get)) continue;
+    if (const auto comparison = is_set ? parser.Eat(kComparisons, 1) : std::nullopt) {
+      parser.Require(!options.comparison);
+      options.comparison = comparison;
+      options.operand = parser.Next();
+    } else {
+      parser.Reject();
     }
-    if (i + 1 < ctx.args.size() &&
-        (TakeExpire(option, ctx.args[i + 1], options) ||
-         (command == OptionsOf::kSet && TakeComparison(option, ctx.args[i + 1], options)))) {
-      ++i;
-      continue;
-    }
-    ctx.reply.Error(kSyntaxError);
-    return false;
   }
-  return true;
+  parser.Require(!options.must_exist || !options.comparison);
+  return options;
 }
 
-// Reads the options of SET. False: the error is written.
+// Returns the options of SET, ignoring errors.
+ValueOptions SetOptions(Args args) {
+  ArgParser parser(args, 3);
+  return ParseValueOptions(parser, OptionsOf::kSet);
+}
+
+// Converts the time of an expiry option. Leaves *at_ms unchanged if there is none.
+bool ExpiryArg(Context& ctx, const ExpiryOption& expiry, std::string_view name, int64_t* at_ms) {
+  return !expiry.unit ||
+         ExpireArg(ctx, expiry.time, *expiry.unit, /*positive_only=*/true, name, at_ms);
+}
+
 bool ParseSet(Context& ctx, ValueOptions* options, int64_t* expire_at_ms) {
-  return ParseStringOptions(ctx, 3, OptionsOf::kSet, options) &&
-         (options->expire_option.empty() ||
-          ExpireArg(ctx, options->expire, options->unit, true, "set", expire_at_ms));
+  ArgParser parser(ctx.args, 3);
+  *options = ParseValueOptions(parser, OptionsOf::kSet);
+  return parser.Check(ctx) && ExpiryArg(ctx, options->expiry, "set", expire_at_ms);
 }
 
-// Returns whether the condition of SET lets it store, or nullopt if an error is written.
+// Returns whether the condition of SET holds, or nullopt after replying with an error.
 std::optional<bool> MayStore(Context& ctx, const ValueOptions& options) {
   if (!options.comparison) {
-    return options.nx == options.xx || (ctx.db.FindNoTouch(ctx.args[1]) != nullptr) == options.xx;
+    return !options.must_exist ||
+           (ctx.db.FindNoTouch(ctx.args[1]) != nullptr) == *options.must_exist;
   }
   const Object* const old = ctx.db.FindNoTouch(ctx.args[1]);
   if (old == nullptr) return !options.comparison->wants_equal;
@@ -175,7 +155,7 @@ std::optional<bool> MayStore(Context& ctx, const ValueOptions& options) {
 
 void Set(Context& ctx) {
   const std::string_view key = ctx.args[1];
-  if (ctx.args.size() == 3) {  // by far the most frequent form
+  if (ctx.args.size() == 3) {  // By far the most frequent form.
     StringSet(ctx.db, key, ctx.args[2], kNoExpiry);
     ctx.reply.Ok();
     return;
@@ -188,33 +168,45 @@ void Set(Context& ctx) {
   const Object* old = nullptr;
   if (options.get) {
     if (!ReplyGet(ctx, key, &old)) return;
-  } else if (!*stores || options.xx || options.keep_ttl) {
+  } else if (!*stores || options.must_exist == true || options.expiry.has_keyword) {
     old = ctx.db.Find(key);
   }
   if (!*stores) {
     if (!options.get) ctx.reply.Null();
     return;
   }
-  if (options.keep_ttl && old != nullptr) at_ms = old->expire_at_ms();
+  if (options.expiry.has_keyword && old != nullptr) at_ms = old->expire_at_ms();
+  if (options.expiry.unit) ReportEvents(ctx, kExpireEvent);
   SetUntil(ctx, key, ctx.args[2], at_ms);
   if (!options.get) ctx.reply.Ok();
 }
 
-bool HasCondition(Args args) { return args.size() > 3 && HasSetOption(args, {"nx", "xx"}); }
+bool HasCondition(Args args) { return args.size() > 3 && SetOptions(args).must_exist.has_value(); }
 
 // A digest takes time in proportion to the stored string.
 bool SetNeedsNoDigest(Args args) {
-  return args.size() < 5 || !HasSetOption(args, {"ifdeq", "ifdne"});
+  return args.size() < 5 || !SetOptions(args).comparison.value_or(Comparison()).of_digest;
 }
 
-// SET NX of a lock that is taken, for example.
+uint16_t KeyFlagsOfSet(Args args) {
+  return SetOptions(args).get ? kKeyRW | kKeyAccess | kKeyUpdate : kKeyOW | kKeyUpdate;
+}
+
+// Replicas need absolute times, and may not know the comparisons.
+void EffectOfSet(const AppliedCommand& done, EffectWriter& out) {
+  const ValueOptions options = SetOptions(done.args());
+  const bool translated = options.expiry.unit || options.comparison;
+  translated ? effects::Strings(done, out) : effects::AsSent(done, out);
+}
+
+// SET is a no-op if NX or XX fails, as it does for a lock that is taken.
 bool StoresNothing(Context& ctx) {
   ValueOptions options;
   int64_t at_ms = kNoExpiry;
   if (!ParseSet(ctx, &options, &at_ms)) return true;
-  if (options.get || options.nx == options.xx) return false;  // the old value may be large
+  if (options.get || !options.must_exist) return false;  // With GET, the reply may be large.
   const bool exists = ctx.db.Find(ctx.args[1]) != nullptr;
-  if (exists == options.xx) return false;
+  if (exists == *options.must_exist) return false;
   ctx.reply.Null();
   return true;
 }
@@ -223,6 +215,7 @@ void SetWithTtl(Context& ctx, bool seconds, std::string_view name) {
   int64_t at_ms = 0;
   const ExpireUnit unit{.seconds = seconds, .relative = true};
   if (!ExpireArg(ctx, ctx.args[2], unit, true, name, &at_ms)) return;
+  ReportEvents(ctx, kExpireEvent);
   StringSet(ctx.db, ctx.args[1], ctx.args[3], at_ms);
   ctx.reply.Ok();
 }
@@ -283,13 +276,13 @@ void Delex(Context& ctx) {
   if (object->type() != Type::kString) {
     return ctx.reply.Error("ERR Key should be of string type if conditions are specified");
   }
-  const std::optional<Comparison> comparison = ComparisonNamed(ctx.args[2]);
+  const std::optional<Comparison> comparison = FindKeyword(ctx.args[2], kComparisons);
   if (!comparison) return ctx.reply.Error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
   DeleteIf(ctx, *object, *comparison);
 }
 
 bool DelexNeedsNoDigest(Args args) {
-  return args.size() < 3 || !ComparisonNamed(args[2]).value_or(Comparison()).of_digest;
+  return args.size() < 3 || !FindKeyword(args[2], kComparisons).value_or(Comparison()).of_digest;
 }
 
 void StringDigest(Context& ctx) {
@@ -301,11 +294,10 @@ void StringDigest(Context& ctx) {
 
 void Getex(Context& ctx) {
   const std::string_view key = ctx.args[1];
-  ValueOptions options;
-  if (!ParseStringOptions(ctx, 2, OptionsOf::kGetex, &options)) return;
+  ArgParser parser(ctx.args, 2);
+  const ExpiryOption expiry = ParseValueOptions(parser, OptionsOf::kGetex).expiry;
   int64_t at_ms = 0;
-  const bool expires = !options.expire_option.empty();
-  if (expires && !ExpireArg(ctx, options.expire, options.unit, true, "getex", &at_ms)) return;
+  if (!parser.Check(ctx) || !ExpiryArg(ctx, expiry, "getex", &at_ms)) return;
   const Object* object = nullptr;
   if (!FindOfType(ctx, key, Type::kString, &object)) return;
   if (object == nullptr) {
@@ -314,9 +306,11 @@ void Getex(Context& ctx) {
   }
   CopyBudget budget(ctx);
   if (!ReplyString(ctx, *object, budget)) return;
-  if (expires) {
+  if (expiry.unit) {
+    ReportEvents(ctx, kExpireEvent);
     ctx.db.SetExpiry(key, at_ms);
-  } else if (options.persist) {
+  } else if (expiry.has_keyword) {
+    ReportEvents(ctx, kPersistEvent);
     ctx.db.ClearExpiry(key);
   }
 }
@@ -357,35 +351,39 @@ void Msetnx(Context& ctx) {
   ctx.reply.Integer(1);
 }
 
+// Parses "numkeys (key value)...". Returns no pairs after an error.
+Args NextMsetexPairs(ArgParser& parser) {
+  constexpr std::string_view kBadCount = "ERR invalid numkeys value or out of range";
+  const int64_t count = parser.IntAtLeast(1, kBadCount);
+  parser.Require(count <= INT32_MAX, kBadCount);
+  return parser.ok() ? parser.Take(2 * static_cast<uint64_t>(count)) : Args();
+}
+
 void Msetex(Context& ctx) {
-  int64_t count = 0;
-  if (!ParseInt64(ctx.args[1], &count) || count < 1 || count > INT32_MAX) {
-    return ctx.reply.Error("ERR invalid numkeys value or out of range");
-  }
-  const size_t end = FirstOptionOfMsetex(ctx.args);
-  if (end == 0) return ctx.reply.Error(kSyntaxError);
-  ValueOptions options;
-  if (!ParseStringOptions(ctx, end, OptionsOf::kMsetex, &options)) return;
+  ArgParser parser(ctx.args, 1);
+  const Args pairs = NextMsetexPairs(parser);
+  const ValueOptions options = ParseValueOptions(parser, OptionsOf::kMsetex);
   int64_t at_ms = kNoExpiry;
-  const bool expires = !options.expire_option.empty();
-  if (expires && !ExpireArg(ctx, options.expire, options.unit, true, "msetex", &at_ms)) return;
-  for (size_t i = 2; i < end && (options.nx || options.xx); i += 2) {
-    if ((ctx.db.Find(ctx.args[i]) != nullptr) == options.nx) return ctx.reply.Integer(0);
+  if (!parser.Check(ctx) || !ExpiryArg(ctx, options.expiry, "msetex", &at_ms)) return;
+  for (size_t i = 0; i < pairs.size() && options.must_exist; i += 2) {
+    if ((ctx.db.Find(pairs[i]) != nullptr) != *options.must_exist) return ctx.reply.Integer(0);
   }
-  for (size_t i = 2; i < end; i += 2) {
-    const Object* const kept = options.keep_ttl ? ctx.db.Find(ctx.args[i]) : nullptr;
-    SetUntil(ctx, ctx.args[i], ctx.args[i + 1], kept != nullptr ? kept->expire_at_ms() : at_ms);
+  for (size_t i = 0; i < pairs.size(); i += 2) {
+    const Object* const kept = options.expiry.has_keyword ? ctx.db.Find(pairs[i]) : nullptr;
+    if (options.expiry.unit) ReportEvents(ctx, kExpireEvent);
+    SetUntil(ctx, pairs[i], pairs[i + 1], kept != nullptr ? kept->expire_at_ms() : at_ms);
   }
   ctx.reply.Integer(1);
 }
 
 bool FindMsetexKeys(Args args, std::vector<int>* positions) {
-  const size_t end = FirstOptionOfMsetex(args);
-  for (size_t i = 2; i < end; i += 2) positions->push_back(static_cast<int>(i));
-  return end != 0;
+  ArgParser parser(args, 1);
+  const size_t count = NextMsetexPairs(parser).size();
+  for (size_t i = 0; i < count; i += 2) positions->push_back(static_cast<int>(2 + i));
+  return parser.ok();
 }
 
-// The old value goes.
+// The memory of the old value is freed.
 uint64_t GrowthOfSet(Args args, const keyspace::Db* db) {
   const uint64_t added = GrowthOfArgs(args);
   const Object* const old = db == nullptr ? nullptr : db->FindNoTouch(args[1]);
@@ -408,7 +406,7 @@ constexpr KeySpec kMsetexKeys[] = {
 
 // --- ranges ---
 
-// `size` bytes are there and `more` come behind them; both are at least 0.
+// Checks that a string of `size` bytes may grow by `more`. `size` must not be negative.
 bool CheckLength(Context& ctx, int64_t size, size_t more) {
   const int64_t max = MaxStringBytes(ctx);
   if (size <= max && static_cast<int64_t>(more) <= max - size) return true;
@@ -424,7 +422,7 @@ void Getrange(Context& ctx) {
   if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
   if (object == nullptr || (start < 0 && end < 0 && start > end)) return ctx.reply.Bulk("");
   const auto length = static_cast<int64_t>(StringLength(*object));
-  // An index before the start counts as the start, for the end too.
+  // An index before the start is clamped to the start, even if it is the end index.
   if (start < 0) start = std::max<int64_t>(start + length, 0);
   if (end < 0) end = std::max<int64_t>(end + length, 0);
   end = std::min(end, length - 1);
@@ -443,7 +441,7 @@ void Setrange(Context& ctx) {
   const Object* object = nullptr;
   if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
   const std::string_view bytes = ctx.args[3];
-  if (bytes.empty()) {  // changes nothing, whatever the offset
+  if (bytes.empty()) {  // Changes nothing, whatever the offset.
     return ctx.reply.Integer(object ? static_cast<int64_t>(StringLength(*object)) : 0);
   }
   if (!CheckLength(ctx, offset, bytes.size())) return;
@@ -465,7 +463,7 @@ void Strlen(Context& ctx) {
   ctx.reply.Integer(object ? static_cast<int64_t>(StringLength(*object)) : 0);
 }
 
-// Returns the length that the string has at least afterwards, or 0 if the call changes nothing.
+// Returns the least length of the string after the call, or 0 if the call changes nothing.
 uint64_t EndOfSetrange(Args args) {
   int64_t offset = 0;
   if (!ParseInt64(args[2], &offset) || offset < 0 || args[3].empty()) return 0;
@@ -504,7 +502,7 @@ void Incrby(Context& ctx) {
 void Decrby(Context& ctx) {
   int64_t decrement = 0;
   if (!IntArg(ctx, ctx.args[2], &decrement)) return;
-  if (decrement == std::numeric_limits<int64_t>::min()) {  // has no negative
+  if (decrement == std::numeric_limits<int64_t>::min()) {  // Cannot be negated.
     return ctx.reply.Error("ERR decrement would overflow");
   }
   IncrementBy(ctx, -decrement);
@@ -529,20 +527,25 @@ void Incrbyfloat(Context& ctx) {
   ctx.reply.Bulk(text);
 }
 
+// Replicas get the result, because their floating-point arithmetic may differ.
+void EffectOfIncrbyfloat(const AppliedCommand& done, EffectWriter& out) {
+  StringScratch scratch;
+  out.Add({"set", done.key(), StringBytes(*done.object(), scratch), "KEEPTTL"});
+}
+
 constexpr uint32_t kFlags = kWrite | kDenyOom | kFast;
 constexpr uint16_t kKeyFlags = kKeyRW | kKeyAccess | kKeyUpdate;
 
 // --- LCS ---
 //
-// LCS: the longest common subsequence of two strings.
-//
-// The classic table of (|a| + 1) * (|b| + 1) lengths, of which only two rows are kept; to walk back
-// from its end one needs of each cell only whether the way led up or left, which is one bit.
+// Finds the longest common subsequence with the classic table of (|a| + 1) * (|b| + 1) lengths, but
+// keeps only two of its rows. Walking back from the end needs just one bit for each cell: whether
+// the path went up or left.
 
-// So few cells are compared under the locks, and without a pause.
+// The most cells that are computed under the locks, or between two pauses.
 constexpr size_t kCellsAtOnce = 64 << 10;
 
-// A run of bytes that both strings have in common; inclusive positions.
+// A run of bytes that both strings share. The positions are inclusive.
 struct Match {
   size_t a_start, a_end;
   size_t b_start, b_end;
@@ -551,25 +554,24 @@ struct Match {
 
 class Subsequence {
  public:
-  // With `trace`, Walk may follow.
-  // pause is called now and then.
+  // Walk may be called only if `trace` is set. Calls `pause` after every kCellsAtOnce cells.
   Subsequence(std::string_view a, std::string_view b, bool trace, FunctionRef<void()> pause)
       : a_(a), b_(b) {
     std::vector<uint32_t> above(b.size() + 1, 0);
-    std::vector<uint32_t> spec(b.size() + 1, 0);
+    std::vector<uint32_t> row(b.size() + 1, 0);
     if (trace) went_up_.resize(a.size() * b.size());
     size_t cells = 0;
     for (size_t i = 0; i < a.size(); ++i) {
       for (size_t j = 0; j < b.size(); ++j) {
         if (a[i] == b[j]) {
-          spec[j + 1] = above[j] + 1;
+          row[j + 1] = above[j] + 1;
           continue;
         }
-        const bool up = above[j + 1] > spec[j];
-        spec[j + 1] = up ? above[j + 1] : spec[j];
+        const bool up = above[j + 1] > row[j];
+        row[j + 1] = up ? above[j + 1] : row[j];
         if (trace && up) went_up_[i * b.size() + j] = true;
       }
-      above.swap(spec);
+      above.swap(row);
       cells += b.size();
       if (cells < kCellsAtOnce) continue;
       pause();
@@ -580,7 +582,7 @@ class Subsequence {
 
   size_t length() const { return length_; }
 
-  // From the end to the start, as Redis orders the matches.
+  // Finds the subsequence and its matches. As in Redis, the last match comes first.
   void Walk(std::string* text, std::vector<Match>* matches) const {
     text->resize(length_);
     size_t at = length_;
@@ -618,30 +620,23 @@ struct LcsOptions {
 };
 
 bool ParseLcsOptions(Context& ctx, LcsOptions* options) {
-  for (size_t i = 3; i < ctx.args.size(); ++i) {
-    const std::string_view option = ctx.args[i];
-    if (EqualsIgnoreCase(option, "idx")) {
-      options->indexes = true;
-    } else if (EqualsIgnoreCase(option, "len")) {
-      options->length = true;
-    } else if (EqualsIgnoreCase(option, "withmatchlen")) {
-      options->with_lengths = true;
-    } else if (EqualsIgnoreCase(option, "minmatchlen") && i + 1 < ctx.args.size()) {
-      if (!IntArg(ctx, ctx.args[++i], &options->min_length)) return false;
+  ArgParser parser(ctx.args, 3);
+  while (parser.More()) {
+    if (parser.Eat("minmatchlen", 1)) {
+      options->min_length = parser.Int();
     } else {
-      ctx.reply.Error(kSyntaxError);
-      return false;
+      parser.Require(parser.EatFlag("idx", &options->indexes) ||
+                     parser.EatFlag("len", &options->length) ||
+                     parser.EatFlag("withmatchlen", &options->with_lengths));
     }
   }
-  if (options->indexes && options->length) {
-    ctx.reply.Error("ERR If you want both the length and indexes, please just use IDX.");
-    return false;
-  }
-  return true;
+  parser.Require(!options->indexes || !options->length,
+                 "ERR If you want both the length and indexes, please just use IDX.");
+  return parser.Check(ctx);
 }
 
-// Redis keeps four bytes a cell and refuses where that would pass the limit of a string; so do we,
-// since it bounds the time as well.
+// Redis needs four bytes for each cell, and refuses a table larger than the longest string. Kiwi
+// keeps that limit, because it also bounds the time.
 bool CheckCost(Context& ctx, size_t a_size, size_t b_size) {
   const auto cells = static_cast<unsigned __int128>(a_size + 1) * (b_size + 1);
   if (cells * 4 <= static_cast<unsigned __int128>(MaxStringBytes(ctx))) return true;
@@ -711,7 +706,8 @@ void Lcs(Context& ctx) {
 }
 
 constexpr CommandSpec kStringCommands[] = {
-    Spec("set", Set, -3, kWrite | kDenyOom | kCheap, {.keys = {1, 1, 1}, .key_specs = kSetKeys},
+    Spec("set", Set, -3, kWrite | kDenyOom | kCheap,
+         {.keys = {1, 1, 1}, .key_specs = kSetKeys, .key_flags_of = KeyFlagsOfSet},
          {"key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] [EX "
           "seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | "
           "KEEPTTL]",
@@ -721,7 +717,7 @@ constexpr CommandSpec kStringCommands[] = {
           .no_op = {StoresNothing, HasCondition},
           .is_short = SetNeedsNoDigest,
           .events = {'$', "set", EventRule::kSets},
-          .effect = effects::Set}),
+          .effect = EffectOfSet}),
     Spec("setex", Setex, 4, kWrite | kDenyOom | kCheap, OneKey(kKeyOW | kKeyUpdate),
          {"key seconds value", "2.0.0", "O(1)",
           "Stores a string that expires after a number of seconds."},
@@ -741,7 +737,7 @@ constexpr CommandSpec kStringCommands[] = {
          {"key", "1.0.0", "O(1)", "Answers the string under a key."}),
     Spec("getset", Getset, 3, kWrite | kDenyOom | kFast, kReadsAndUpdatesKey,
          {"key value", "1.0.0", "O(1)", "Stores a string and answers the one that it replaced."},
-         {.growth = GrowthOfSet, .events = {'$', "set"}}),
+         {.growth = GrowthOfSet, .events = {'$', "set", EventRule::kSets}}),
     Spec("getdel", Getdel, 2, kWrite | kFast, kTakesFromKey,
          {"key", "6.2.0", "O(1)", "Answers the string under a key and deletes the key."},
          {.events = {'g', "", EventRule::kStores}, .effect = effects::Delete}),
@@ -767,7 +763,7 @@ constexpr CommandSpec kStringCommands[] = {
           "unix-time-milliseconds | PERSIST]",
           "6.2.0", "O(1)",
           "Answers the string under a key and sets or removes the key's time to live."},
-         {.events = {'g', "", EventRule::kGetEx}, .effect = effects::Expiry}),
+         {.events = {'g', "", EventRule::kExpires}, .effect = effects::Expiry}),
     Spec("mget", Mget, -2, kReadOnly | kFast, AllKeys(kKeyRO | kKeyAccess),
          {"key...", "1.0.0", "O(N) where N is the number of keys",
           "Answers the strings under several keys at one moment."},
@@ -777,7 +773,7 @@ constexpr CommandSpec kStringCommands[] = {
          {"(key value)...", "1.0.1", "O(N) where N is the number of keys",
           "Stores several strings at once: all or none."},
          {.tips = "request_policy:multi_shard response_policy:all_succeeded",
-          .events = {'$', "set"}}),
+          .events = {'$', "set", EventRule::kSets}}),
     Spec("msetex", Msetex, -4, kWrite | kDenyOom | kCheap | kMovableKeys,
          {.key_specs = kMsetexKeys, .find_keys = FindMsetexKeys},
          {"numkeys (key value)... [NX | XX] [EX seconds | PX milliseconds | EXAT unix-time-seconds "
@@ -802,7 +798,7 @@ constexpr CommandSpec kStringCommands[] = {
          {"key offset value", "2.2.0", "O(N) where N is the length of the value and of the padding",
           "Overwrites a part of a string, padding it with zero bytes up to the offset."},
          {.growth = GrowthOfExtension<EndOfSetrange>,
-          .is_short = GrowsLittle<GrowthOfExtension<EndOfSetrange>>,
+          .is_short = IsShortExtension<EndOfSetrange>,
           .events = {'$', "setrange"},
           .excess = CostOfExtension<EndOfSetrange>}),
     Spec("append", Append, 3, kWrite | kDenyOom | kFast, kInsertsIntoKey,
@@ -829,7 +825,7 @@ constexpr CommandSpec kStringCommands[] = {
     Spec("incrbyfloat", Incrbyfloat, 3, kFlags, OneKey(kKeyFlags),
          {"key amount", "2.6.0", "O(1)",
           "Adds a decimal fraction to the number under a key; a missing key counts as 0."},
-         {.events = {'$', "incrbyfloat"}, .effect = effects::IncrByFloat}),
+         {.events = {'$', "incrbyfloat"}, .effect = EffectOfIncrbyfloat}),
     Spec("lcs", Lcs, -3, kReadOnly, {.keys = {1, 2, 1}, .key_flags = kKeyRO | kKeyAccess},
          {"key1 key2 [LEN] [IDX] [MINMATCHLEN count] [WITHMATCHLEN]", "7.0.0",
           "O(N*M) where N and M are the lengths of the two strings",

@@ -1,4 +1,6 @@
 // The commands of sorted sets. Intersections, unions and differences are in zset_algebra.cc.
+#include "commands/types/zset.h"
+
 #include <algorithm>
 #include <cmath>
 #include <limits>
@@ -15,14 +17,11 @@
 #include "commands/core/blocking.h"
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
-#include "commands/core/growth.h"
+#include "commands/core/key_events.h"
 #include "commands/core/scan_options.h"
-#include "commands/core/short_calls.h"
 #include "commands/core/spec.h"
+#include "commands/types/collection.h"
 #include "commands/types/effects.h"
-#include "commands/types/pop_args.h"
-#include "commands/types/random_fields.h"
-#include "commands/types/zset_args.h"
 #include "keyspace/types/type.h"
 
 namespace kiwi::commands {
@@ -35,6 +34,106 @@ using keyspace::Type;
 using keyspace::ZsetReader;
 using keyspace::ZsetWriter;
 using protocol::ReplyWriter;
+
+// --- ranges ---
+
+enum class RangeKind : uint8_t { kRank, kScore, kLex };
+
+// A range of ranks, scores or members, as two arguments give it.
+class RangeSpec {
+ public:
+  // Returns false after replying with an error.
+  bool Parse(Context& ctx, RangeKind kind, std::string_view low, std::string_view high);
+  // Returns the ranks that the range selects. With `reverse`, given ranks count from the end.
+  RankRange In(const ZsetReader& set, bool reverse) const;
+
+ private:
+  struct Bound {
+    double score = 0;
+    std::string_view member;
+    int infinity = 0;  // -1 for "-", which precedes all members, and 1 for "+".
+    bool exclusive = false;
+  };
+  static bool ParseScore(std::string_view text, Bound* bound);
+  static bool ParseMember(std::string_view text, Bound* bound);
+
+  RangeKind kind_ = RangeKind::kRank;
+  int64_t first_ = 0;
+  int64_t last_ = 0;
+  Bound low_;
+  Bound high_;
+};
+
+bool RangeSpec::ParseScore(std::string_view text, Bound* bound) {
+  bound->exclusive = text.starts_with('(');
+  if (bound->exclusive) text.remove_prefix(1);
+  // As in Redis, a bound is parsed more leniently than a score: an empty one is 0, and one that
+  // overflows is infinite.
+  if (text.find_first_of("xX \t\n\v\f\r") != std::string_view::npos) return false;
+  const std::string number(text);
+  char* end = nullptr;
+  bound->score = std::strtod(number.c_str(), &end);
+  return *end == '\0' && !std::isnan(bound->score);
+}
+
+bool RangeSpec::ParseMember(std::string_view text, Bound* bound) {
+  if (text == "-" || text == "+") {
+    bound->infinity = text == "-" ? -1 : 1;
+    return true;
+  }
+  if (!text.starts_with('(') && !text.starts_with('[')) return false;
+  bound->exclusive = text[0] == '(';
+  bound->member = text.substr(1);
+  return true;
+}
+
+bool RangeSpec::Parse(Context& ctx, RangeKind kind, std::string_view low, std::string_view high) {
+  kind_ = kind;
+  switch (kind) {
+    case RangeKind::kRank:
+      return IntArg(ctx, low, &first_) && IntArg(ctx, high, &last_);
+    case RangeKind::kScore:
+      if (ParseScore(low, &low_) && ParseScore(high, &high_)) return true;
+      ctx.reply.Error("ERR min or max is not a float");
+      return false;
+    case RangeKind::kLex:
+      if (ParseMember(low, &low_) && ParseMember(high, &high_)) return true;
+      ctx.reply.Error("ERR min or max not valid string range item");
+      return false;
+  }
+  return false;
+}
+
+RankRange RangeSpec::In(const ZsetReader& set, bool reverse) const {
+  RankRange range;
+  if (kind_ == RangeKind::kRank) {
+    range = RanksBetween(first_, last_, set.size());
+    if (reverse && range.size() > 0) range = {set.size() - range.end, set.size() - range.begin};
+    return range;
+  }
+  // Counts the members below the bound, and with `and_equal` also those equal to it.
+  const auto count_below = [&](const Bound& bound, bool and_equal) {
+    if (kind_ == RangeKind::kScore) return set.CountBelow(bound.score, and_equal);
+    if (bound.infinity != 0) return bound.infinity < 0 ? size_t{0} : set.size();
+    // Searches by rank alone. If the scores differ, the members are not in lexical order, and the
+    // result must still not depend on the layout of the tree.
+    size_t begin = 0;
+    size_t end = set.size();
+    while (begin < end) {
+      const size_t middle = begin + (end - begin) / 2;
+      const std::string_view member = set.At(middle).member;
+      if (and_equal ? member <= bound.member : member < bound.member) {
+        begin = middle + 1;
+      } else {
+        end = middle;
+      }
+    }
+    return begin;
+  };
+  range.begin = count_below(low_, low_.exclusive);
+  range.end = std::max(range.begin, count_below(high_, !high_.exclusive));
+  return range;
+}
 
 // --- writes ---
 
@@ -49,6 +148,7 @@ bool Refuses(const AddOptions& options, std::optional<double> old, double score)
 void AddMembers(Context& ctx, const AddOptions& options, std::span<const ScoredMember> items) {
   const Object* object = nullptr;
   if (!FindOfType(ctx, ctx.args[1], Type::kZset, &object)) return;
+  ReportEvents(ctx, {'z', options.increment ? "zincr" : "zadd"});
   ZsetWriter set(ctx.db, ctx.args[1]);
   int64_t added = 0;
   int64_t changed = 0;
@@ -83,60 +183,40 @@ bool AddsNothing(Context& ctx, const AddOptions& options, std::span<const Scored
 
 namespace {
 
-// Returns where scores begin.
-size_t ParseAddOptions(Args args, AddOptions* options) {
-  size_t at = 2;
-  for (; at < args.size(); ++at) {
-    if (EqualsIgnoreCase(args[at], "nx")) {
-      options->only_new = true;
-    } else if (EqualsIgnoreCase(args[at], "xx")) {
-      options->only_existing = true;
-    } else if (EqualsIgnoreCase(args[at], "gt")) {
-      options->only_greater = true;
-    } else if (EqualsIgnoreCase(args[at], "lt")) {
-      options->only_less = true;
-    } else if (EqualsIgnoreCase(args[at], "ch")) {
-      options->count_changed = true;
-    } else if (EqualsIgnoreCase(args[at], "incr")) {
-      options->increment = true;
-    } else {
-      break;
-    }
+AddOptions ParseAddOptions(ArgParser& parser) {
+  AddOptions options;
+  while (parser.EatFlag("nx", &options.only_new) || parser.EatFlag("xx", &options.only_existing) ||
+         parser.EatFlag("gt", &options.only_greater) || parser.EatFlag("lt", &options.only_less) ||
+         parser.EatFlag("ch", &options.count_changed) ||
+         parser.EatFlag("incr", &options.increment)) {
   }
-  return at;
+  return options;
 }
 
-// False: the error is written.
-bool ScoresArg(Context& ctx, Args pairs, std::vector<ScoredMember>* items) {
-  items->resize(pairs.size() / 2);
-  for (size_t i = 0; i < items->size(); ++i) {
-    if (!ParseDouble(pairs[2 * i], &(*items)[i].score)) {
-      ctx.reply.Error(kNotFloat);
-      return false;
-    }
-    (*items)[i].member = pairs[2 * i + 1];
+// Parses "(score member)..." up to the end.
+std::vector<ScoredMember> ParseScoredMembers(ArgParser& parser) {
+  std::vector<ScoredMember> items;
+  items.reserve(parser.rest().size() / 2);
+  while (parser.More()) {
+    const double score = parser.Double();
+    items.push_back({parser.Next(), score});
   }
-  return true;
+  return items;
 }
 
-// False: the error is written.
 bool ZaddArgs(Context& ctx, AddOptions* options, std::vector<ScoredMember>* items) {
-  const Args pairs = ctx.args.subspan(ParseAddOptions(ctx.args, options));
-  std::string_view error;
-  if (pairs.empty() || pairs.size() % 2 != 0) {
-    error = kSyntaxError;
-  } else if (options->only_new && options->only_existing) {
-    error = "ERR XX and NX options at the same time are not compatible";
-  } else if ((options->only_greater && options->only_new) ||
-             (options->only_less && options->only_new) ||
-             (options->only_greater && options->only_less)) {
-    error = "ERR GT, LT, and/or NX options at the same time are not compatible";
-  } else if (options->increment && pairs.size() > 2) {
-    error = "ERR INCR option supports a single increment-element pair";
-  }
-  if (error.empty()) return ScoresArg(ctx, pairs, items);
-  ctx.reply.Error(error);
-  return false;
+  ArgParser parser(ctx.args, 2);
+  *options = ParseAddOptions(parser);
+  const size_t left = parser.rest().size();
+  parser.Require(left > 0 && left % 2 == 0);
+  parser.Require(!options->only_new || !options->only_existing,
+                 "ERR XX and NX options at the same time are not compatible");
+  parser.Require(options->only_new + options->only_greater + options->only_less <= 1,
+                 "ERR GT, LT, and/or NX options at the same time are not compatible");
+  parser.Require(!options->increment || left == 2,
+                 "ERR INCR option supports a single increment-element pair");
+  *items = ParseScoredMembers(parser);
+  return parser.Check(ctx);
 }
 
 void Zadd(Context& ctx) {
@@ -151,15 +231,17 @@ bool ZaddChangesNothing(Context& ctx) {
   return !ZaddArgs(ctx, &options, &items) || AddsNothing(ctx, options, items);
 }
 
-// Without one, most calls add a member or change its score.
+// A ZADD without options is rarely a no-op, so checking would not pay.
 bool HasOption(Args args) {
-  AddOptions options;
-  return ParseAddOptions(args, &options) > 2;
+  ArgParser parser(args, 2);
+  ParseAddOptions(parser);
+  return parser.position() > 2;
 }
 
 void Zincrby(Context& ctx) {
-  std::vector<ScoredMember> items;
-  if (ScoresArg(ctx, ctx.args.subspan(2), &items)) AddMembers(ctx, {.increment = true}, items);
+  ArgParser parser(ctx.args, 2);
+  const std::vector<ScoredMember> items = ParseScoredMembers(parser);
+  if (parser.Check(ctx)) AddMembers(ctx, {.increment = true}, items);
 }
 
 void Zrem(Context& ctx) {
@@ -176,7 +258,7 @@ void Zrem(Context& ctx) {
   ctx.reply.Integer(removed);
 }
 
-// Returns the members to remove. Replies if there are none.
+// Returns the ranks to remove. If the range is empty, it has replied with 0 or with an error.
 template <RangeKind kKind>
 RankRange RangeToRemove(Context& ctx) {
   RangeSpec spec;
@@ -203,6 +285,10 @@ void RemoveRange(Context& ctx) {
 }
 
 // --- pops ---
+
+constexpr PopEnds kZsetEnds = {{"min", false}, {"max", true}};
+
+std::string_view ZpopName(bool greatest) { return greatest ? "zpopmax" : "zpopmin"; }
 
 // Removes up to `count` members from one end and replies with each, in pairs or flat.
 void PopMembers(Context& ctx, std::string_view key, bool greatest, size_t count, bool pairs) {
@@ -232,7 +318,6 @@ void Zpop(Context& ctx) {
   PopMembers(ctx, ctx.args[1], kGreatest, count, pairs);
 }
 
-// BZPOPMIN, BZPOPMAX key [key ...] timeout
 template <bool kGreatest>
 void Bzpop(Context& ctx) {
   if (!TimeoutArg(ctx, ctx.args.back())) return;
@@ -242,16 +327,17 @@ void Bzpop(Context& ctx) {
     if (IsMissing(ctx, key, object)) continue;
     ctx.reply.Array(3);
     ctx.reply.Bulk(key);
+    NoteEffect(ctx, ZpopName(kGreatest), key);
     return PopMembers(ctx, key, kGreatest, 1, /*pairs=*/false);
   }
   ctx.reply.NullArray();
 }
 
-// numkeys key [key ...] MIN|MAX [COUNT count]
-void PopFromFirst(Context& ctx, Args args) {
-  PopRequest request;
-  const std::string_view error = ParsePopRequest(args, "min", "max", &request);
-  if (!error.empty()) return ctx.reply.Error(error);
+// Runs ZMPOP with the arguments from args[first] on.
+void PopFromFirst(Context& ctx, size_t first) {
+  ArgParser parser(ctx.args, first);
+  const PopRequest request = ParsePopRequest(parser, kZsetEnds);
+  if (!parser.Check(ctx)) return;
   for (const std::string_view key : request.keys) {
     const Object* object = nullptr;
     if (!FindOfType(ctx, key, Type::kZset, &object)) return;
@@ -260,22 +346,21 @@ void PopFromFirst(Context& ctx, Args args) {
     ctx.reply.Array(2);
     ctx.reply.Bulk(key);
     ctx.reply.Array(count);
-    NoteEffect(ctx, request.last ? "zpopmax" : "zpopmin", key, std::to_string(count));
+    ReportEvents(ctx, {'z', ZpopName(request.last)});
+    NoteEffect(ctx, ZpopName(request.last), key, std::to_string(count));
     return PopMembers(ctx, key, request.last, count, /*pairs=*/true);
   }
   ctx.reply.NullArray();
 }
 
-void Zmpop(Context& ctx) { PopFromFirst(ctx, ctx.args.subspan(1)); }
+void Zmpop(Context& ctx) { PopFromFirst(ctx, 1); }
 
 void Bzmpop(Context& ctx) {
   if (!TimeoutArg(ctx, ctx.args[1])) return;
-  PopFromFirst(ctx, ctx.args.subspan(2));
+  PopFromFirst(ctx, 2);
 }
 
-bool BzmpopReady(Args args, const keyspace::Db& db) {
-  return ReadyOfRequest(args, db, "min", "max");
-}
+bool BzmpopReady(Args args, const keyspace::Db& db) { return ReadyOfRequest(args, db, kZsetEnds); }
 
 constexpr uint16_t kPopped = kKeyRW | kKeyAccess | kKeyDelete;
 constexpr KeySpec kZmpopKeys[] = {{.flags = kPopped, .begin = 1, .last = -1, .numbered = true}};
@@ -323,9 +408,10 @@ void Zmscore(Context& ctx) {
 
 template <bool kReverse>
 void Zrank(Context& ctx) {
-  const bool with_score = ctx.args.size() == 4 && EqualsIgnoreCase(ctx.args[3], "withscore");
   if (ctx.args.size() > 4) return ReplyArityError(ctx, kReverse ? "zrevrank" : "zrank");
-  if (ctx.args.size() == 4 && !with_score) return ctx.reply.Error(kSyntaxError);
+  ArgParser parser(ctx.args, 3);
+  const bool with_score = parser.Eat("withscore");
+  if (!parser.done()) return ctx.reply.Error(kSyntaxError);
   const Object* object = nullptr;
   if (!FindZset(ctx, &object)) return;
   std::optional<ZsetReader> set;
@@ -337,9 +423,9 @@ void Zrank(Context& ctx) {
   if (with_score) ctx.reply.Double(set->At(*rank).score);
 }
 
-// Picks `count` of the members: different ones, or as many as there are; below 0: so many independent
-// ones.
-template <typename At>  // at(i): the member at a position below size
+// Replies with up to `count` distinct members, or with -count independent picks if `count` is
+// negative. at(i) returns the member at a position below `size`.
+template <typename At>
 void PickMembers(ReplyWriter& reply, uint64_t seed, size_t size, At at, int64_t count,
                  bool with_scores) {
   Random random(seed);
@@ -362,17 +448,12 @@ void PickMembers(ReplyWriter& reply, uint64_t seed, size_t size, At at, int64_t 
 }
 
 void Zrandmember(Context& ctx) {
-  constexpr int64_t kMax = std::numeric_limits<int64_t>::max();
-  const bool many = ctx.args.size() > 2;
-  int64_t count = 0;
-  if (many && !RangeArg(ctx, ctx.args[2], -kMax, kMax, &count)) return;
-  const bool with_scores = ctx.args.size() == 4;
-  if (ctx.args.size() > 4 || (with_scores && !EqualsIgnoreCase(ctx.args[3], "withscores"))) {
-    return ctx.reply.Error(kSyntaxError);
-  }
-  if (with_scores && (count < -kMax / 2 || count > kMax / 2)) {
-    return ctx.reply.Error("ERR value is out of range");
-  }
+  ArgParser parser(ctx.args, 2);
+  const bool many = !parser.done();
+  const RandomPicks picks = many ? ParseRandomPicks(parser, "withscores") : RandomPicks();
+  if (!parser.Check(ctx)) return;
+  const int64_t count = picks.count;
+  const bool with_scores = picks.with_values;
   const Object* object = nullptr;
   if (!FindZset(ctx, &object)) return;
   if (!many) {
@@ -398,7 +479,7 @@ void Zrandmember(Context& ctx) {
           return true;
         });
   }
-  const auto at = [&](size_t i) {  // by position, which is faster than by rank
+  const auto at = [&](size_t i) {  // Access by position is faster than by rank.
     return set.tree() != nullptr ? set.tree()->AtPosition(i) : set.At(i);
   };
   PickMembers(ctx.reply, ctx.seed, set.size(), at, count, with_scores);
@@ -419,19 +500,19 @@ void Zscan(Context& ctx) {
   if (!FindZset(ctx, &object)) return;
   if (object == nullptr) return ReplyScan(ctx, 0, {});
   if (!ParseScanOptions(ctx, 3, Scanned::kZset, &options)) return;
-  // More would hold up writes; who scans goes on with the cursor.
+  // A larger count would delay writes. The client continues with the cursor.
   const size_t count = std::min(options.count, kMaxStepsAtOnce);
   const ZsetReader set(*object);
   ScanReply scan(ctx.reply);
-  const bool may_leave = ctx.deferred != nullptr;
+  const bool may_defer = ctx.deferred != nullptr;
   const uint64_t next = set.Scan(options.cursor, count, [&](const ScoredMember& item) {
-    if (may_leave && options.match.slow()) return;
+    if (may_defer && options.match.slow()) return;
     AddIfMatching(scan, options, item);
   });
-  if (!may_leave || !options.match.slow()) return scan.End(next);
+  if (!may_defer || !options.match.slow()) return scan.End(next);
   scan.TakeBack();
   if (!ctx.deferred->Accepts()) return;
-  // The pattern is tried behind the locks.
+  // Matches the slow pattern after the locks are released.
   std::vector<std::pair<std::string, double>> items;
   set.Scan(options.cursor, count,
            [&](const ScoredMember& item) { items.emplace_back(item.member, item.score); });
@@ -445,81 +526,7 @@ void Zscan(Context& ctx) {
   });
 }
 
-}  // namespace
-
-// --- arguments of ranges ---
-
-bool RangeSpec::ParseScore(std::string_view text, Bound* bound) {
-  bound->exclusive = text.starts_with('(');
-  if (bound->exclusive) text.remove_prefix(1);
-  // Laxer than a score, as in Redis: nothing is 0, and what is too large is infinite.
-  if (text.find_first_of("xX \t\n\v\f\r") != std::string_view::npos) return false;
-  const std::string number(text);
-  char* end = nullptr;
-  bound->score = std::strtod(number.c_str(), &end);
-  return *end == '\0' && !std::isnan(bound->score);
-}
-
-bool RangeSpec::ParseMember(std::string_view text, Bound* bound) {
-  if (text == "-" || text == "+") {
-    bound->infinity = text == "-" ? -1 : 1;
-    return true;
-  }
-  if (!text.starts_with('(') && !text.starts_with('[')) return false;
-  bound->exclusive = text[0] == '(';
-  bound->member = text.substr(1);
-  return true;
-}
-
-bool RangeSpec::Parse(Context& ctx, RangeKind kind, std::string_view low, std::string_view high) {
-  kind_ = kind;
-  switch (kind) {
-    case RangeKind::kRank:
-      return IntArg(ctx, low, &first_) && IntArg(ctx, high, &last_);
-    case RangeKind::kScore:
-      if (ParseScore(low, &low_) && ParseScore(high, &high_)) return true;
-      ctx.reply.Error("ERR min or max is not a float");
-      return false;
-    case RangeKind::kLex:
-      if (ParseMember(low, &low_) && ParseMember(high, &high_)) return true;
-      ctx.reply.Error("ERR min or max not valid string range item");
-      return false;
-  }
-  return false;
-}
-
-RankRange RangeSpec::In(const ZsetReader& set, bool reverse) const {
-  RankRange range;
-  if (kind_ == RangeKind::kRank) {
-    range = RanksBetween(first_, last_, set.size());
-    if (reverse && range.size() > 0) range = {set.size() - range.end, set.size() - range.begin};
-    return range;
-  }
-  // Below the bound, or equal to it where that does not belong to what lies above it.
-  const auto count_below = [&](const Bound& bound, bool and_equal) {
-    if (kind_ == RangeKind::kScore) return set.CountBelow(bound.score, and_equal);
-    if (bound.infinity != 0) return bound.infinity < 0 ? size_t{0} : set.size();
-    // By ranks alone, so that sets with several scores, whose members have no order, give the same on
-    // all nodes, however their trees are laid out.
-    size_t begin = 0;
-    size_t end = set.size();
-    while (begin < end) {
-      const size_t middle = begin + (end - begin) / 2;
-      const std::string_view member = set.At(middle).member;
-      if (and_equal ? member <= bound.member : member < bound.member) {
-        begin = middle + 1;
-      } else {
-        end = middle;
-      }
-    }
-    return begin;
-  };
-  range.begin = count_below(low_, low_.exclusive);
-  range.end = std::max(range.begin, count_below(high_, !high_.exclusive));
-  return range;
-}
-
-namespace {
+// --- reads of ranges ---
 
 struct RangeOptions {
   RangeKind kind = RangeKind::kRank;
@@ -530,49 +537,47 @@ struct RangeOptions {
   int64_t count = -1;
 };
 
-// Tells whether arguments choose the order and the kind of range (ZRANGE), or the command implies both.
+// Says whether the arguments choose the order and the kind of range (ZRANGE), or the command
+// implies both.
 enum class Choice : uint8_t { kArguments, kImplied };
 
-bool ParseRangeOptions(Context& ctx, size_t at, Choice choice, bool may_have_scores,
-                       RangeOptions* options) {
-  // Each choice is made once.
-  bool ordered = choice == Choice::kImplied;
-  bool selected = choice == Choice::kImplied;
-  for (; at < ctx.args.size(); ++at) {
-    const std::string_view option = ctx.args[at];
-    if (may_have_scores && EqualsIgnoreCase(option, "withscores")) {
-      options->with_scores = true;
-    } else if (EqualsIgnoreCase(option, "limit") && at + 2 < ctx.args.size()) {
-      if (!IntArg(ctx, ctx.args[at + 1], &options->offset) ||
-          !IntArg(ctx, ctx.args[at + 2], &options->count)) {
-        return false;
-      }
-      options->limited = true;
-      at += 2;
-    } else if (!ordered && EqualsIgnoreCase(option, "rev")) {
-      options->reverse = ordered = true;
-    } else if (!selected && EqualsIgnoreCase(option, "byscore")) {
-      selected = true;
-      options->kind = RangeKind::kScore;
-    } else if (!selected && EqualsIgnoreCase(option, "bylex")) {
-      selected = true;
-      options->kind = RangeKind::kLex;
+// Adds the parsed options to those that the command implies.
+RangeOptions ParseRangeOptions(ArgParser& parser, Choice choice, bool may_have_scores,
+                               RangeOptions options = {}) {
+  static constexpr Keyword<RangeKind> kKinds[] = {{"byscore", RangeKind::kScore},
+                                                  {"bylex", RangeKind::kLex}};
+  const bool chooses = choice == Choice::kArguments;
+  while (parser.More()) {
+    if (may_have_scores && parser.EatFlag("withscores", &options.with_scores)) continue;
+    if (chooses && !options.reverse && parser.EatFlag("rev", &options.reverse)) continue;
+    if (parser.Eat("limit", 2)) {
+      options.limited = true;
+      options.offset = parser.Int();
+      options.count = parser.Int();
     } else {
-      ctx.reply.Error(kSyntaxError);
-      return false;
+      parser.Require(chooses && options.kind == RangeKind::kRank);
+      options.kind = parser.Choose(kKinds);
     }
   }
-  if (options->limited && options->count != -1 && options->kind == RangeKind::kRank) {
-    ctx.reply.Error(
+  if (options.kind == RangeKind::kRank) {
+    parser.Require(
+        options.count == -1,
         "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX");
-    return false;
+    options.limited = false;
   }
-  if (options->kind == RangeKind::kRank) options->limited = false;
-  if (options->with_scores && options->kind == RangeKind::kLex) {
-    ctx.reply.Error("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
-    return false;
-  }
-  return true;
+  parser.Require(!options.with_scores || options.kind != RangeKind::kLex,
+                 "ERR syntax error, WITHSCORES not supported in combination with BYLEX");
+  return options;
+}
+
+// Returns true if a read names few ranks or has a small LIMIT.
+template <Choice kChoice, RangeKind kKind = RangeKind::kRank>
+bool AsksForFewMembers(Args args) {
+  ArgParser parser(args, 4);
+  const RangeOptions options =
+      ParseRangeOptions(parser, kChoice, /*may_have_scores=*/true, {.kind = kKind});
+  if (options.kind == RangeKind::kRank) return NamesFewRanks(args);
+  return options.count > 0 && std::cmp_less_equal(options.count, kShortCount);
 }
 
 // Applies LIMIT, which counts from the end of a reversed range.
@@ -587,11 +592,12 @@ RankRange Limited(RankRange range, const RangeOptions& options) {
   return {range.begin + offset, range.begin + offset + count};
 }
 
-// Finds the range that the arguments from `at` on choose in the set under `key`. False: the reply is
-// written. *object null: the key is missing.
+// Finds the ranks that the bounds args[at] and args[at + 1] select. Sets *object to null if the key
+// is missing. Returns false after replying with an error.
 bool FindRange(Context& ctx, std::string_view key, size_t at, const RangeOptions& options,
                const Object** object, RankRange* range) {
-  const bool turned = options.reverse && options.kind != RangeKind::kRank;  // max comes first
+  const bool turned =
+      options.reverse && options.kind != RangeKind::kRank;  // The maximum comes first.
   RangeSpec spec;
   if (!spec.Parse(ctx, options.kind, ctx.args[at + turned], ctx.args[at + !turned])) return false;
   if (!FindOfType(ctx, key, Type::kZset, object)) return false;
@@ -599,8 +605,10 @@ bool FindRange(Context& ctx, std::string_view key, size_t at, const RangeOptions
   return true;
 }
 
-void ReplyRange(Context& ctx, Choice choice, RangeOptions options) {
-  if (!ParseRangeOptions(ctx, 4, choice, /*may_have_scores=*/true, &options)) return;
+void ReplyRange(Context& ctx, Choice choice, const RangeOptions& implied) {
+  ArgParser parser(ctx.args, 4);
+  const RangeOptions options = ParseRangeOptions(parser, choice, /*may_have_scores=*/true, implied);
+  if (!parser.Check(ctx)) return;
   const Object* object = nullptr;
   RankRange range;
   if (!FindRange(ctx, ctx.args[1], 2, options, &object, &range)) return;
@@ -633,8 +641,10 @@ void RangeBy(Context& ctx) {
 }
 
 void Zrangestore(Context& ctx) {
-  RangeOptions options;
-  if (!ParseRangeOptions(ctx, 5, Choice::kArguments, /*may_have_scores=*/false, &options)) return;
+  ArgParser parser(ctx.args, 5);
+  const RangeOptions options =
+      ParseRangeOptions(parser, Choice::kArguments, /*may_have_scores=*/false);
+  if (!parser.Check(ctx)) return;
   const Object* object = nullptr;
   RankRange range;
   if (!FindRange(ctx, ctx.args[2], 3, options, &object, &range)) return;
@@ -676,10 +686,10 @@ constexpr CommandSpec kZsetCommands[] = {
     Spec("zadd", Zadd, -4, kWrite | kDenyOom | kFast, kUpdatesKey,
          {"key [NX | XX] [GT | LT] [CH] [INCR] (score member)...", "1.2.0",
           "O(log(N)) for each member", "Adds members to a sorted set, or changes their scores."},
-         {.no_op = {ZaddChangesNothing, HasOption}, .events = {'z', "zadd", EventRule::kZadd}}),
+         {.no_op = {ZaddChangesNothing, HasOption}, .events = {'z'}}),
     Spec("zincrby", Zincrby, 4, kWrite | kDenyOom | kFast, kReadsAndUpdatesKey,
          {"key amount member", "1.2.0", "O(log(N))", "Adds to the score of a member."},
-         {.events = {'z', "zincr"}}),
+         {.events = {'z'}}),
     Spec("zrem", Zrem, -3, kWrite | kFast, kDeletesFromKey,
          {"key member...", "1.2.0", "O(M*log(N)) where M is the number of members to remove",
           "Removes members from a sorted set."},
@@ -714,25 +724,22 @@ constexpr CommandSpec kZsetCommands[] = {
          {.key_specs = kZmpopKeys, .find_keys = FindNumberedKeys},
          {"numkeys key... (MIN | MAX) [COUNT count]", "7.0.0", kCostOfMany,
           "Removes members from the first sorted set that has any and returns them."},
-         {.events = {'z', "", EventRule::kPopsSide}, .effect = effects::AsNoted, .cost = NoCost}),
+         {.events = {'z'}, .effect = effects::AsNoted, .cost = NoCost}),
     Spec("bzpopmin", Bzpop<false>, -3, kWrite | kBlocking | kFast,
          {.keys = {1, -2, 1}, .key_flags = kPopped},
          {"key... timeout", "5.0.0", "O(log(N))",
           "Waits for a sorted set with members and removes the one with the lowest score."},
-         {.blocking = &kZpops, .events = {'z', "zpopmin"}, .effect = effects::PopUnblocked}),
+         {.blocking = &kZpops, .events = {'z', "zpopmin"}, .effect = effects::AsNoted}),
     Spec("bzpopmax", Bzpop<true>, -3, kWrite | kBlocking | kFast,
          {.keys = {1, -2, 1}, .key_flags = kPopped},
          {"key... timeout", "5.0.0", "O(log(N))",
           "Waits for a sorted set with members and removes the one with the highest score."},
-         {.blocking = &kZpops, .events = {'z', "zpopmax"}, .effect = effects::PopUnblocked}),
+         {.blocking = &kZpops, .events = {'z', "zpopmax"}, .effect = effects::AsNoted}),
     Spec("bzmpop", Bzmpop, -5, kWrite | kBlocking | kMovableKeys,
          {.key_specs = kBzmpopKeys, .find_keys = FindNumberedKeysAfterFirst},
          {"timeout numkeys key... (MIN | MAX) [COUNT count]", "7.0.0", kCostOfMany,
           "Waits for a sorted set with members and removes some of them."},
-         {.blocking = &kZpopsMany,
-          .events = {'z', "", EventRule::kPopsSide},
-          .effect = effects::AsNoted,
-          .cost = NoCost}),
+         {.blocking = &kZpopsMany, .events = {'z'}, .effect = effects::AsNoted, .cost = NoCost}),
     Spec("zcard", Zcard, 2, kReadOnly | kFast, kInspectsKey,
          {"key", "1.2.0", "O(1)", "Returns the number of members of a sorted set."}),
     Spec("zscore", Zscore, 3, kReadOnly | kFast, kReadsKey,
@@ -758,7 +765,7 @@ constexpr CommandSpec kZsetCommands[] = {
     Spec("zrange", Zrange, -4, kReadOnly | kCheap, kReadsKey,
          {"key min max [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]", "1.2.0",
           kRangeCost, "Returns the members of a range of ranks, scores or strings."},
-         {.is_short = AsksForFewRanks}),
+         {.is_short = AsksForFewMembers<Choice::kArguments>}),
     Spec("zrangestore", Zrangestore, -5, kWrite | kDenyOom,
          {.keys = {1, 2, 1}, .key_specs = kRangestoreKeys},
          {"destination source min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]", "6.2.0",
@@ -770,15 +777,15 @@ constexpr CommandSpec kZsetCommands[] = {
     Spec("zrevrange", Zrevrange, -4, kReadOnly | kCheap, kReadsKey,
          {"key start stop [WITHSCORES]", "1.2.0", kRangeCost,
           "Returns the members of a range of ranks, the highest first."},
-         {.is_short = AsksForFewRanks}),
+         {.is_short = AsksForFewMembers<Choice::kImplied>}),
     Spec("zrangebyscore", RangeBy<RangeKind::kScore, false>, -4, kReadOnly | kCheap, kReadsKey,
          {"key min max [WITHSCORES] [LIMIT offset count]", "1.0.5", kRangeCost,
           "Returns the members of a range of scores."},
-         {.is_short = AsksForFewMembers}),
+         {.is_short = AsksForFewMembers<Choice::kImplied, RangeKind::kScore>}),
     Spec("zrevrangebyscore", RangeBy<RangeKind::kScore, true>, -4, kReadOnly | kCheap, kReadsKey,
          {"key max min [WITHSCORES] [LIMIT offset count]", "2.2.0", kRangeCost,
           "Returns the members of a range of scores, the highest first."},
-         {.is_short = AsksForFewMembers}),
+         {.is_short = AsksForFewMembers<Choice::kImplied, RangeKind::kScore>}),
     Spec("zrangebylex", RangeBy<RangeKind::kLex, false>, -4, kReadOnly, kReadsKey,
          {"key min max [LIMIT offset count]", "2.8.9", kRangeCost,
           "Returns the members between two strings, where all scores are equal."},

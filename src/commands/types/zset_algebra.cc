@@ -1,4 +1,5 @@
-// Intersections, unions and differences of sorted sets. Sets take part, each member with score 1.
+// Intersections, unions and differences of sorted sets. A plain set counts as one in which every
+// score is 1.
 #include <algorithm>
 #include <cmath>
 #include <optional>
@@ -7,10 +8,10 @@
 
 #include "base/numbers.h"
 #include "base/text.h"
-#include "commands/core/growth.h"
+#include "commands/core/budget.h"
 #include "commands/core/spec.h"
-#include "commands/types/member_table.h"
-#include "commands/types/zset_args.h"
+#include "commands/types/collection.h"
+#include "commands/types/zset.h"
 #include "keyspace/types/set_value.h"
 
 namespace kiwi::commands {
@@ -21,28 +22,20 @@ using keyspace::SetReader;
 using keyspace::Type;
 using keyspace::ZsetReader;
 
-bool NumberedKeysArg(Context& ctx, size_t at, Args* keys) {
-  int64_t count = 0;
-  if (!IntArg(ctx, ctx.args[at], &count)) return false;
-  if (count < 1) {
-    ctx.reply.Error("ERR at least 1 input key is needed for '" + AsciiLower(ctx.args[0]) +
-                    "' command");
-    return false;
-  }
-  if (count > static_cast<int64_t>(ctx.args.size() - at) - 1) {
-    ctx.reply.Error(kSyntaxError);
-    return false;
-  }
-  *keys = ctx.args.subspan(at + 1, static_cast<size_t>(count));
-  return true;
-}
-
 namespace {
+
+// Parses "numkeys key...". `command` is the name for the error text.
+Args NextNumberedKeys(ArgParser& parser, std::string_view command) {
+  const int64_t count = parser.Int();
+  if (count >= 1) return parser.Take(static_cast<uint64_t>(count));
+  parser.Fail("ERR at least 1 input key is needed for '" + AsciiLower(command) + "' command");
+  return {};
+}
 
 enum class ZsetOperation : uint8_t { kIntersection, kUnion, kDifference };
 enum class Aggregate : uint8_t { kSum, kMin, kMax };
 
-// A set or sorted set that takes part.
+// One input of an operation: a set or a sorted set, with its weight.
 class Source {
  public:
   Source(const Object* object, double weight) : weight_(weight) {
@@ -58,8 +51,8 @@ class Source {
   bool Has(std::string_view member) const {
     return set_ ? set_->Contains(member) : sorted_ && sorted_->Score(member).has_value();
   }
-  // Returns the weighted score. As in Redis, infinity times 0 stays NaN here: Put then makes a sum 0,
-  // and leaves a minimum or maximum as it is.
+  // Returns the weighted score. As in Redis, infinity times 0 stays NaN here. AggregateScores then
+  // turns a sum into 0, and leaves a minimum or maximum unchanged.
   std::optional<double> Score(std::string_view member) const {
     if (set_) return set_->Contains(member) ? std::optional(weight_) : std::nullopt;
     const auto score = sorted_ ? sorted_->Score(member) : std::nullopt;
@@ -72,7 +65,8 @@ class Source {
                      [&](const ScoredMember& item) { visit(item.member, Weighted(item.score)); });
   }
 
-  // Visits some members, from `position` on (0 for the first call). Returns the next position, or 0 behind the last one.
+  // Visits some members, starting at `position`, which is 0 for the first call. Returns the next
+  // position, or 0 after the last member.
   uint64_t VisitSome(uint64_t position, FunctionRef<void(std::string_view member)> visit) const {
     constexpr size_t kPortion = 128;
     if (set_) return set_->Scan(position, kPortion, visit);
@@ -87,7 +81,7 @@ class Source {
  private:
   double Weighted(double score) const {
     const double weighted = score * weight_;
-    return std::isnan(weighted) ? 0 : weighted;  // infinity times 0
+    return std::isnan(weighted) ? 0 : weighted;  // Infinity times 0.
   }
 
   double weight_;
@@ -95,14 +89,15 @@ class Source {
   std::optional<ZsetReader> sorted_;
 };
 
-double Put(Aggregate how, double a, double b) {
+double AggregateScores(Aggregate how, double a, double b) {
   if (how == Aggregate::kMin) return std::min(a, b);
   if (how == Aggregate::kMax) return std::max(a, b);
   const double sum = a + b;
-  return std::isnan(sum) ? 0 : sum;  // infinities of both signs
+  return std::isnan(sum) ? 0 : sum;  // Infinities of opposite signs.
 }
 
-// Sources are sorted by size before, except for a difference: Redis adds scores in that order.
+// Except for a difference, the sources must be sorted by size, because Redis adds scores in that
+// order.
 MemberScores CombineZsets(ZsetOperation operation, Aggregate how,
                           const std::vector<Source>& sources) {
   MemberScores result;
@@ -110,7 +105,7 @@ MemberScores CombineZsets(ZsetOperation operation, Aggregate how,
     for (const Source& source : sources) {
       source.ForEach([&](std::string_view member, double score) {
         const auto [at, is_new] = result.try_emplace(std::string(member), score);
-        if (!is_new) at->second = Put(how, at->second, score);
+        if (!is_new) at->second = AggregateScores(how, at->second, score);
       });
     }
     return result;
@@ -132,7 +127,7 @@ MemberScores CombineZsets(ZsetOperation operation, Aggregate how,
     for (size_t i = 1; i < sources.size(); ++i) {
       const std::optional<double> other = sources[i].Score(member);
       if (other.has_value() != (operation == ZsetOperation::kIntersection)) return;
-      if (other) score = Put(how, score, *other);
+      if (other) score = AggregateScores(how, score, *other);
     }
     result.emplace(member, score);
   });
@@ -145,41 +140,25 @@ struct CombineOptions {
   bool with_scores = false;
 };
 
-bool ParseCombineOptions(Context& ctx, size_t at, ZsetOperation operation, bool may_have_scores,
+void ParseCombineOptions(ArgParser& parser, ZsetOperation operation, bool may_have_scores,
                          CombineOptions* options) {
+  static constexpr Keyword<Aggregate> kAggregates[] = {
+      {"sum", Aggregate::kSum}, {"min", Aggregate::kMin}, {"max", Aggregate::kMax}};
   const bool weighs = operation != ZsetOperation::kDifference;
-  const auto fail = [&](std::string_view error) {
-    ctx.reply.Error(error);
-    return false;
-  };
-  while (at < ctx.args.size()) {
-    const std::string_view option = ctx.args[at++];
-    const size_t left = ctx.args.size() - at;
-    if (weighs && left >= options->weights.size() && EqualsIgnoreCase(option, "weights")) {
+  while (parser.More()) {
+    if (weighs && parser.Eat("weights", options->weights.size())) {
       for (double& weight : options->weights) {
-        if (!ParseDouble(ctx.args[at++], &weight)) return fail("ERR weight value is not a float");
+        weight = parser.Double("ERR weight value is not a float");
       }
-    } else if (weighs && left >= 1 && EqualsIgnoreCase(option, "aggregate")) {
-      const std::string_view how = ctx.args[at++];
-      if (EqualsIgnoreCase(how, "sum")) {
-        options->aggregate = Aggregate::kSum;
-      } else if (EqualsIgnoreCase(how, "min")) {
-        options->aggregate = Aggregate::kMin;
-      } else if (EqualsIgnoreCase(how, "max")) {
-        options->aggregate = Aggregate::kMax;
-      } else {
-        return fail(kSyntaxError);
-      }
-    } else if (may_have_scores && EqualsIgnoreCase(option, "withscores")) {
-      options->with_scores = true;
+    } else if (weighs && parser.Eat("aggregate", 1)) {
+      options->aggregate = parser.Choose(kAggregates);
     } else {
-      return fail(kSyntaxError);
+      parser.Require(may_have_scores && parser.EatFlag("withscores", &options->with_scores));
     }
   }
-  return true;
 }
 
-// Finds the sources; keys of other types than sets and sorted sets are an error, which is written.
+// Returns false after replying with an error if a key holds neither a set nor a sorted set.
 bool FindSources(Context& ctx, ZsetOperation operation, Args keys,
                  const std::vector<double>& weights, std::vector<Source>* sources) {
   struct Found {
@@ -205,22 +184,21 @@ bool FindSources(Context& ctx, ZsetOperation operation, Args keys,
   return true;
 }
 
-// Reads the arguments from "numkeys" at `at` on, and combines. False: the reply is written.
+// Parses the arguments from numkeys at args[at] on, and computes the result. Returns false after
+// replying with an error.
 bool CombineArgs(Context& ctx, size_t at, ZsetOperation operation, bool may_have_scores,
                  CombineOptions* options, MemberScores* result) {
-  Args keys;
-  if (!NumberedKeysArg(ctx, at, &keys)) return false;
+  ArgParser parser(ctx.args, at);
+  const Args keys = NextNumberedKeys(parser, ctx.args[0]);
   options->weights.assign(keys.size(), 1);
-  for (const std::string_view key : keys) {  // their types are checked before the options
+  for (const std::string_view key : keys) {  // Redis checks the types before the options.
     const Object* const object = ctx.db.FindNoTouch(key);
-    if (object == nullptr || object->type() == Type::kSet || object->type() == Type::kZset)
-      continue;
-    ctx.reply.Error(kWrongType);
-    return false;
+    parser.Require(
+        object == nullptr || object->type() == Type::kSet || object->type() == Type::kZset,
+        kWrongType);
   }
-  if (!ParseCombineOptions(ctx, at + 1 + keys.size(), operation, may_have_scores, options)) {
-    return false;
-  }
+  ParseCombineOptions(parser, operation, may_have_scores, options);
+  if (!parser.Check(ctx)) return false;
   std::vector<Source> sources;
   if (!FindSources(ctx, operation, keys, options->weights, &sources)) return false;
   *result = CombineZsets(operation, options->aggregate, sources);
@@ -245,7 +223,7 @@ void StoreZsetResult(Context& ctx) {
   CombineOptions options;
   MemberScores result;
   if (!CombineArgs(ctx, 2, kOperation, /*may_have_scores=*/false, &options, &result)) return;
-  // In order: what is added must not hang on the order of a hash table.
+  // Sorted, because the stored value must not depend on the order of a hash table.
   std::vector<ScoredMember> items;
   items.reserve(result.size());
   for (const auto& [member, score] : result) items.push_back({member, score});
@@ -254,13 +232,14 @@ void StoreZsetResult(Context& ctx) {
 }
 
 void Zintercard(Context& ctx) {
-  Args keys;
-  if (!NumberedKeysArg(ctx, 1, &keys)) return;
-  int64_t limit = 0;
+  ArgParser parser(ctx.args, 1);
+  const Args keys = NextNumberedKeys(parser, ctx.args[0]);
+  if (!parser.Check(ctx)) return;
   std::vector<Source> sources;
   const std::vector<double> weights(keys.size(), 1);
   if (!FindSources(ctx, ZsetOperation::kIntersection, keys, weights, &sources)) return;
-  if (!CardLimitArg(ctx, keys.size() + 2, &limit)) return;
+  const int64_t limit = ParseCardLimit(parser);
+  if (!parser.Check(ctx)) return;
   const auto others = std::span(sources).subspan(1);
   int64_t count = 0;
   uint64_t position = 0;

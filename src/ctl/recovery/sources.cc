@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "commands/core/feature_level.h"
-#include "commands/keys/value_transfer.h"
+#include "commands/keys/dump.h"
 #include "ctl/shards/backup_folder.h"
 #include "rdb/values/encoder.h"
 #include "script/interpreter.h"

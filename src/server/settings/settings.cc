@@ -9,8 +9,8 @@
 #include <cstring>
 
 #include "base/numbers.h"
-#include "commands/core/command_names.h"
 #include "commands/core/feature_level.h"
+#include "commands/core/spec.h"
 #include "request/thread_state.h"
 #include "script/watch.h"
 #include "server/descriptors.h"

@@ -10,7 +10,7 @@
 #include "base/thresholds.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
-#include "commands/keys/value_transfer.h"
+#include "commands/keys/dump.h"
 #include "commands/types/effects.h"
 #include "keyspace/change.h"
 #include "keyspace/types/zset_value.h"

@@ -21,7 +21,7 @@
 #include "base/hash.h"
 #include "base/mutex.h"
 #include "base/status.h"
-#include "commands/keys/value_transfer.h"
+#include "commands/keys/dump.h"
 #include "keyspace/change.h"
 #include "shard/log/migration_log.h"
 #include "sharding/node/local_shard.h"

@@ -9,8 +9,8 @@
 #include "acl/permissions.h"
 #include "acl/rules.h"
 #include "acl/users.h"
-#include "commands/core/command_names.h"
 #include "commands/core/redact.h"
+#include "commands/core/spec.h"
 #include "unit/commands/fake_server.h"
 
 namespace kiwi::acl {

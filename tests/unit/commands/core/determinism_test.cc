@@ -1,8 +1,8 @@
-// What every node relies on: after the same log of commands, whatever they are, each keyspace holds
-// the same, in the same order, and has answered the same. One of the two here is read from as well.
+// Two keyspaces that apply the same log must hold the same data in the same order, and must have
+// given the same replies, even if only one of them also serves reads.
 //
-// The commands come from the table, with arguments that are mostly wrong; so this is also a test that
-// no arguments break a handler or make it answer anything but one well-formed reply.
+// The commands come from the table, with mostly wrong arguments. So the test also checks that every
+// handler survives any arguments and writes exactly one well-formed reply.
 #include <memory>
 #include <string>
 #include <vector>
@@ -34,7 +34,7 @@ class Node {
     return out;
   }
 
-  // All keys in the order of iteration, with what they hold.
+  // Returns all keys with their values, in the order of iteration.
   std::string Contents(int64_t now_ms) {
     std::string text;
     const AccessContext access{.now_ms = now_ms};
@@ -82,7 +82,7 @@ class CommandSource {
   const Command& PickRead() { return *reads_[random_.Below(reads_.size())]; }
   Random& random() { return random_; }
 
-  // As many as the arity allows, keys where keys belong, anything elsewhere.
+  // Makes arguments that fit the arity, with keys at the key positions and random words elsewhere.
   std::vector<std::string> Args(const Command& command) {
     const CommandSpec& spec = *command.spec;
     std::vector<std::string> args = {std::string(spec.name)};

@@ -1,4 +1,4 @@
-// What a write may add is judged before it runs: never too low.
+// The estimate of the memory that a write adds must never be too low.
 #include <string>
 #include <vector>
 
@@ -14,7 +14,7 @@ class GrowthTest : public CommandTest {
     const keyspace::Db db(keyspace(), 0, {.now_ms = now_ms()});
     return GrowthOf(*CommandTable::Get().Find(args), args, with_keys ? &db : nullptr);
   }
-  // Runs the command and holds what it adds against both estimates.
+  // Runs the command and compares the added memory with both estimates.
   void Check(const std::vector<std::string>& words, int64_t ahead = 0) {
     const uint64_t by_keys = Growth(words, true);
     const uint64_t by_arguments = Growth(words, false);
@@ -33,7 +33,7 @@ TEST_F(GrowthTest, IsNeverTooLow) {
   Check({"set", "a", large});
   Check({"setrange", "b", "5000000", "x"});
   Check({"setrange", "b", "9000000", "x"});
-  Check({"append", "a", large}, 2 << 20);  // the room that it gets for the next ones is not counted
+  Check({"append", "a", large}, 2 << 20);  // Spare capacity is not counted.
   Check({"setbit", "a", "99999999", "1"});
   Check({"bitfield", "f", "set", "u8", "#8000000", "1"});
   Check({"bitop", "or", "o", "a", "b"});
@@ -50,7 +50,7 @@ TEST_F(GrowthTest, IsNeverTooLow) {
   Check({"restore", "r", "0", dumped});
 }
 
-TEST_F(GrowthTest, KnowsWhatIsReplacedAndWhatIsThere) {
+TEST_F(GrowthTest, AccountsForTheExistingValue) {
   const std::string large(3 << 20, 'x');
   RunArgs({"set", "a", large});
   EXPECT_LT(Growth({"set", "a", large}, true), large.size() / 3);
@@ -61,9 +61,9 @@ TEST_F(GrowthTest, KnowsWhatIsReplacedAndWhatIsThere) {
   EXPECT_EQ(Growth({"setrange", "a", "9223372036854775807", "x"}, false), 0u) << "is refused";
 }
 
-// As Redis packs it: a few bytes that stand for many.
-TEST_F(GrowthTest, RestoreCountsPackedStringsUnpacked) {
-  // A string of 2 MiB that stands for 256 MiB.
+// A compressed payload can be tiny compared with its value.
+TEST_F(GrowthTest, RestoreCountsTheDecompressedSize) {
+  // A string of 2 MiB that decompresses to 256 MiB.
   const std::string head("\0\xc3\x80\0\x20\0\0\x80\x10\0\0\0", 12);
   const std::string packed = head + std::string(2 << 20, 'x') + std::string(10, '\0');
   EXPECT_GT(Growth({"restore", "k", "0", packed}, false), uint64_t{256} << 20);

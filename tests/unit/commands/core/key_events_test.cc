@@ -1,55 +1,80 @@
 #include "commands/core/key_events.h"
 
-#include <gtest/gtest.h>
-
+#include <algorithm>
 #include <string>
+#include <utility>
 #include <vector>
 
-#include "commands/core/command.h"
+#include "unit/commands/harness.h"
 
 namespace kiwi::commands {
 namespace {
 
-// "g:del", as the change of `key` by the command raises them.
-std::string Events(const std::vector<std::string_view>& args, std::string_view key, bool exists,
-                   bool created = false) {
-  const keyspace::Cause cause{.command = args[0], .args = args};
-  std::string events;
-  const ChangedKey changes[] = {{.key = std::string(key), .created = created, .exists = exists}};
-  ForEachKeyEvent(changes, cause, [&](const ChangedKey&, char event_class, std::string_view event) {
-    events += (events.empty() ? "" : " ") + std::string(1, event_class) + ":";
-    events += event;
-  });
-  return events;
+class KeyEventsTest : public CommandTest, private keyspace::ChangeListener {
+ protected:
+  KeyEventsTest() {
+    keyspace().SetChangeListener(this);
+    keyspace().FollowCommands(true);
+  }
+
+  // Runs a command, and returns its events as "class:event:key ...".
+  std::string Events(std::string_view line) {
+    events_.clear();
+    Run(line);
+    return events_;
+  }
+
+ private:
+  void OnKeyChanged(const keyspace::KeyChange& change) override { AddChange(change, &changed_); }
+  void OnDatabaseChanged(int) override {}
+  void OnCommandDone(const keyspace::Db& db) override {
+    ForEachKeyEvent(std::exchange(changed_, {}), *db.access().cause,
+                    [&](const ChangedKey& change, KeyEvent event) {
+                      if (!events_.empty()) events_ += ' ';
+                      events_ += std::string{event.event_class, ':'}.append(event.name);
+                      events_ += ":" + change.key;
+                    });
+  }
+
+  std::vector<ChangedKey> changed_;
+  std::string events_;
+};
+
+TEST_F(KeyEventsTest, FollowFromTheRowAndTheStateOfTheKey) {
+  EXPECT_EQ(Events("LPUSH k a b"), "n:new:k l:lpush:k");
+  EXPECT_EQ(Events("LPOP k"), "l:lpop:k");
+  EXPECT_EQ(Events("LPOP k"), "l:lpop:k g:del:k");
+  Run("MSET a 1 b 1 c 1 d 1");
+  EXPECT_EQ(Events("SINTERSTORE b none"), "g:del:b");
+  EXPECT_EQ(Events("EXPIRE c -1"), "x:expired:c");
+  EXPECT_EQ(Events("SET d v PXAT 1"), "x:expired:d");
+  EXPECT_EQ(Events("RENAME a a"), "");
+  EXPECT_EQ(Events("RENAME a b"), "n:new:b g:rename_from:a g:rename_to:b");
+  EXPECT_EQ(Events("MOVE b 1"), "n:new:b g:move_from:b g:move_to:b");
+  Run("SADD s m");
+  EXPECT_EQ(Events("SMOVE s t m"), "s:srem:s g:del:s n:new:t s:sadd:t");
 }
 
-TEST(KeyEventsTest, FollowTheCommandAndWhatIsLeft) {
-  EXPECT_EQ(Events({"lpush", "k", "a"}, "k", true, true), "n:new l:lpush");
-  EXPECT_EQ(Events({"lpop", "k"}, "k", true), "l:lpop");
-  EXPECT_EQ(Events({"lpop", "k"}, "k", false), "l:lpop g:del");
-  EXPECT_EQ(Events({"sinterstore", "k", "a"}, "k", false), "g:del");
-  EXPECT_EQ(Events({"expire", "k", "-1"}, "k", false), "x:expired");
-  EXPECT_EQ(Events({"set", "k", "v", "pxat", "1"}, "k", false), "x:expired");
-  EXPECT_EQ(Events({"rename", "a", "b"}, "a", false), "g:rename_from");
-  EXPECT_EQ(Events({"rename", "a", "b"}, "b", true), "n:new g:rename_to");
-  EXPECT_EQ(Events({"rename", "a", "a"}, "a", true), "");
-  EXPECT_EQ(Events({"smove", "a", "b", "m"}, "a", false), "s:srem g:del");
-  EXPECT_EQ(Events({"smove", "a", "b", "m"}, "b", true), "s:sadd");
-  EXPECT_EQ(Events({"lmove", "a", "a", "left", "right"}, "a", true), "l:rpush l:lpop");
-  EXPECT_EQ(Events({"zmpop", "1", "k", "max"}, "k", true), "z:zpopmax");
-  EXPECT_EQ(Events({"_config", "x", "1"}, "k", true), "");
+TEST_F(KeyEventsTest, HandlersReportEventsThatDependOnArguments) {
+  Run("RPUSH l a b");
+  EXPECT_EQ(Events("LMOVE l l LEFT RIGHT"), "l:rpush:l l:lpop:l");
+  EXPECT_EQ(Events("BLMPOP 0 1 l RIGHT"), "l:rpop:l");
+  EXPECT_EQ(Events("ZADD z INCR 1 a"), "n:new:z z:zincr:z");
+  EXPECT_EQ(Events("ZADD z 2 incr"), "z:zadd:z") << "the member is no option";
+  EXPECT_EQ(Events("ZMPOP 1 z MAX"), "z:zpopmax:z");
+  EXPECT_EQ(Events("SET k v EX 10"), "n:new:k $:set:k g:expire:k");
+  EXPECT_EQ(Events("GETEX k PERSIST"), "g:persist:k");
 }
 
-// Whoever adds a command that writes keys decides which events it raises.
-TEST(KeyEventsTest, EveryWriteHasEventsOrIsKnownToHaveNone) {
-  const std::vector<std::string_view> without = {
-      "flushall",   "flushdb",        "swapdb",  "xack",  "xclaim",     "xautoclaim",
-      "xreadgroup", "restore-asking", "pfdebug", "debug", "pfselftest", "migrate"};
+// A new command that writes keys must declare its events, or be listed here.
+TEST_F(KeyEventsTest, EveryWriteDeclaresItsEvents) {
+  const std::vector<std::string_view> without = {"flushall", "flushdb", "swapdb",     "xack",
+                                                 "pfdebug",  "debug",   "pfselftest", "migrate"};
   for (const Command& command : CommandTable::Get().commands()) {
-    if (!command.Is(kWrite) || command.Is(kInternal) || command.spec->handler == nullptr) continue;
-    if (std::find(without.begin(), without.end(), command.full_name) != without.end()) continue;
-    const std::vector<std::string_view> args = {command.full_name, "1", "k", "k", "left", "left"};
-    EXPECT_NE(Events(args, "k", true) + Events(args, "k", false), "") << command.full_name;
+    if (!command.Is(kWrite) || command.Is(kInternal | kScript)) continue;
+    if (command.spec->handler == nullptr || std::ranges::count(without, command.full_name))
+      continue;
+    EXPECT_NE(command.spec->events.event_class, 0) << command.full_name;
   }
 }
 

@@ -1,4 +1,4 @@
-// Reads of much: what they answer in steps is what they answer at once.
+// A deferred read must give the same reply as an immediate one.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -32,7 +32,7 @@ class LargeReadsTest : public CommandTest {
     for (size_t i = 0; i < bytes.size(); i += 7) bytes[i] = static_cast<char>('a' + i % 25);
     return bytes;
   }
-  // Both answers; it must have gone in steps.
+  // Runs a read both ways, and checks that it was really deferred.
   void ExpectEqual(const std::vector<std::string>& args, bool any_order = false) {
     SCOPED_TRACE(args[0] + " RESP" + std::to_string(resp_));
     ReadInSteps(false);
@@ -57,7 +57,7 @@ class LargeReadsTest : public CommandTest {
   int resp_ = 2;
 };
 
-TEST_F(LargeReadsTest, AnswerTheSameInStepsAsAtOnce) {
+TEST_F(LargeReadsTest, DeferredRepliesEqualImmediateOnes) {
   for (const int version : {2, 3}) {
     Use(version);
     ExpectEqual({"KEYS", "*"}, true);
@@ -87,7 +87,7 @@ TEST_F(LargeReadsTest, AnswerTheSameInStepsAsAtOnce) {
   }
 }
 
-TEST_F(LargeReadsTest, WhatIsSmallIsAnsweredAtOnce) {
+TEST_F(LargeReadsTest, SmallReadsAreNotDeferred) {
   ReadInSteps(true);
   Run("SCAN 0");
   Run("GET short");
@@ -101,7 +101,7 @@ TEST_F(LargeReadsTest, WhatIsSmallIsAnsweredAtOnce) {
   EXPECT_EQ(left(), 0);
 }
 
-// All but one have expired, and nobody has removed them.
+// All keys but one have expired and are not removed yet.
 TEST_F(LargeReadsTest, RandomkeyGoesThroughExpiredKeysInSteps) {
   Run("FLUSHALL");
   for (int k = 0; k < 6000; ++k) Run("SET key:" + std::to_string(k) + " v PX 1");
@@ -112,14 +112,14 @@ TEST_F(LargeReadsTest, RandomkeyGoesThroughExpiredKeysInSteps) {
   EXPECT_EQ(left(), 1);
 }
 
-TEST_F(LargeReadsTest, AReplyBeyondItsBoundTakesBackWhatWasLeft) {
+TEST_F(LargeReadsTest, AnOversizedReplyDiscardsItsDeferredParts) {
   ReadInSteps(true);
   std::vector<std::string> args(400, "string");
   args[0] = "MGET";
   EXPECT_EQ(RunArgs(args), "-ERR the reply would exceed 1 GB; ask for less at once");
 }
 
-TEST(RestTest, PartsAreWrittenWhereTheyWereLeft) {
+TEST(RestTest, DeferredPartsKeepTheirPositions) {
   std::string buffer = "before ";
   DeferredReply deferred(MayBlock::kYes);
   const auto part = [](std::string text) {
@@ -146,7 +146,7 @@ TEST(RestTest, PartsAreWrittenWhereTheyWereLeft) {
   EXPECT_FALSE(deferred.pending());
 }
 
-TEST(RestTest, NothingIsLeftOnANetLoop) {
+TEST(RestTest, NothingIsDeferredOnANetLoop) {
   DeferredReply deferred(MayBlock::kNo);
   EXPECT_FALSE(deferred.refused());
   EXPECT_FALSE(deferred.Accepts());

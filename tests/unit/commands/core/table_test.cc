@@ -20,7 +20,7 @@ TEST(CommandTable, FindsNamesInAnyCase) {
   EXPECT_EQ(Find({"INCRBYFLOAT"})->full_name, "incrbyfloat");
 }
 
-TEST(CommandTable, DoesNotFindWhatIsOnlyAlike) {
+TEST(CommandTable, DoesNotFindSimilarNames) {
   using namespace std::string_view_literals;
   for (const std::string_view name :
        {""sv, "g"sv, "gett"sv, "ge"sv, "get\0"sv, " get"sv, "get "sv, "\x07\x05\x14"sv, "g%t"sv,
@@ -49,10 +49,10 @@ TEST(CommandTable, EveryCommandIsFoundUnderItsNameAndItsId) {
   EXPECT_EQ(table.id_count(), count);
 }
 
-TEST(CommandTable, ReadsAndWritesNameTheirKeysOrTakeAll) {
+TEST(CommandTable, ReadsAndWritesNameKeysOrLockAllStripes) {
   for (const Command& command : CommandTable::Get().commands()) {
     if (command.spec->handler == nullptr || !command.Is(kWrite | kReadOnly)) continue;
-    if (command.full_name == "lolwut") continue;  // reads nothing, and is flagged as in Redis
+    if (command.full_name == "lolwut") continue;  // Flagged as in Redis, but reads nothing.
     if (command.full_name.starts_with("_check")) continue;  // No stripe guards the checksum.
     if (command.full_name == "_void") continue;             // Its handler does nothing.
     EXPECT_TRUE(command.spec->keys.first > 0 || command.Is(kAllStripes) || command.spec->find_keys)
@@ -61,10 +61,9 @@ TEST(CommandTable, ReadsAndWritesNameTheirKeysOrTakeAll) {
   }
 }
 
-// Inside EXEC a command runs while stripes are held: one that waits for another thread, which may need
-// them, would wait for ever. So whatever is neither a read nor a write of keys is listed here once it
-// is known not to wait; all others are to be flagged kNoMulti.
-TEST(CommandTable, OnlyWhatWaitsForNothingRunsInsideMulti) {
+// Inside EXEC a command runs while stripes are held, so waiting for another thread could deadlock.
+// Each keyless command must therefore have kNoMulti, or be listed here as one that never waits.
+TEST(CommandTable, CommandsThatMayWaitAreRefusedInsideMulti) {
   const std::set<std::string_view> groups = {
       "acl",    "client", "cluster", "command",  "config", "debug",   "function",  "latency",
       "memory", "pubsub", "module",  "sentinel", "script", "slowlog", "commandlog"};
@@ -97,7 +96,7 @@ TEST(CommandTable, SubcommandsAreFoundUnderTheirContainer) {
   EXPECT_EQ(Find({"encoding"}), nullptr);
 }
 
-TEST(CommandTable, UnknownCommandsAreNamedWithWhatFollows) {
+TEST(CommandTable, UnknownCommandErrorQuotesTheArguments) {
   EXPECT_EQ(Unknown({"foo"}), "ERR unknown command 'foo', with args beginning with: ");
   EXPECT_EQ(Unknown({"foo", "a", "b"}),
             "ERR unknown command 'foo', with args beginning with: 'a' 'b' ");
@@ -106,12 +105,12 @@ TEST(CommandTable, UnknownCommandsAreNamedWithWhatFollows) {
   EXPECT_EQ(Unknown({"object", "foo"}), "ERR unknown subcommand 'foo'. Try OBJECT HELP.");
 }
 
-TEST(CommandTable, UnknownCommandsAreCutWhereRedisCutsThem) {
+TEST(CommandTable, UnknownCommandErrorIsTruncatedAsInRedis) {
   const std::string f(200, 'f'), x(100, 'x'), y(100, 'y');
   EXPECT_EQ(Unknown({f, x, y, "z"}), "ERR unknown command '" + std::string(128, 'f') +
                                          "', with args beginning with: '" + x + "' '" +
                                          std::string(25, 'y') + "' ");
-  // 125 bytes and their quotes fill the 128.
+  // 125 bytes and their quotes reach the limit of 128.
   const std::string full(125, 'x');
   EXPECT_EQ(Unknown({"foo", full, y}),
             "ERR unknown command 'foo', with args beginning with: '" + full + "' ");

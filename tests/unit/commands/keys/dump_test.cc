@@ -15,7 +15,7 @@ std::string FromHex(std::string_view hex) {
   return bytes;
 }
 
-// What redis-server 7.0 answers to DUMP.
+// Payloads of DUMP from Redis 7.0.
 const std::string kHello = FromHex("000568656c6c6f0a006372df766534200a");
 const std::string kInteger = FromHex("00c1c7cf0a0067eda236b4db26d0");  // -12345
 const std::string kCompressed =                                        // "abc" twenty times
@@ -33,7 +33,7 @@ const std::string kTable = FromHex(
     "79790a0033a0305944b8db8b");
 const std::string kQuicklist =
     FromHex("12010216160000000500816102ded402f27011010480010501ff0a009c83ce8bf8922e6c");
-// As versions before 7.0 dumped a list.
+// A list in the format of versions before 7.0.
 const std::string kZiplist = FromHex(
     "0a30300000002d00000008000003616263"
     "05c0d4fe04d090eefeff06e000000000000100000af0c063ff05fef903f102fdff0a0028f331e37ada40f6");
@@ -47,15 +47,15 @@ const std::string kStream = FromHex(
     "00000001000000000000000300000000000000000168010081ffffffffffffffff00000a00ab695d109427cf"
     "2a");
 
-// With the version and the checksum behind it.
+// Appends the version and the checksum.
 std::string Sealed(std::string body) {
   body += FromHex("0a00");
   PutFixed(&body, Crc64Jones(body));
   return body;
 }
 
-// Small collections of other versions: ziplists of Redis 6.2, a set and a stream of 7.2, and by hand what only
-// older ones wrote, a zipmap and scores as text.
+// Small collections of other versions: ziplists of Redis 6.2, a set and a stream of 7.2, and
+// handmade examples of older formats (a zipmap, scores as text).
 const std::string kHashZiplist =
     FromHex("0d181800000012000000040000016103f2020162030374776fff0900e1055c8cbdfab6d8");
 const std::string kZsetZiplist =
@@ -81,7 +81,7 @@ TEST(Crc64, HasTheKnownCheckValue) {
   EXPECT_EQ(Crc64Jones(""), 0u);
 }
 
-TEST_F(DumpTest, WhatRedisDumpedIsRestored) {
+TEST_F(DumpTest, PayloadsOfRedisAreRestored) {
   EXPECT_EQ(Restore(kHello), "OK");
   EXPECT_EQ(Run("get r"), "\"hello\"");
   EXPECT_EQ(Restore(kInteger), "OK");
@@ -109,7 +109,7 @@ TEST_F(DumpTest, StringsAreDumpedAsRedisDumpsThem) {
   EXPECT_EQ(Run("dump nothing"), "nil");
 }
 
-TEST_F(DumpTest, EveryValueSurvivesTheWay) {
+TEST_F(DumpTest, EveryValueSurvivesARoundTrip) {
   for (const std::string& value :
        {std::string(), std::string("1"), std::string("-128"), std::string("128"),
         std::string("32768"), std::string("2147483647"), std::string("2147483648"),
@@ -185,8 +185,8 @@ TEST_F(DumpTest, DamagedPayloadsAreRefused) {
   }
 }
 
-// With its checksum, everything reaches the decoder.
-TEST_F(DumpTest, NoPayloadHurtsTheDecoder) {
+// Each damaged payload gets a valid checksum, so that it reaches the decoder.
+TEST_F(DumpTest, DecoderSurvivesDamagedPayloads) {
   for (const std::string& good :
        {kHello, kInteger, kCompressed, kListpack, kTable, kQuicklist, kZiplist, kHashZiplist,
         kHashZipmap, kZsetZiplist, kZsetText, kSetListpack}) {
@@ -201,7 +201,7 @@ TEST_F(DumpTest, NoPayloadHurtsTheDecoder) {
       }
     }
   }
-  // Lengths that promise more than there is.
+  // Lengths that exceed the payload.
   for (const char* hex : {"0081ffffffffffffffff", "0080ffffffff", "0481ffffffffffffffff",
                           "00c301801fffffff00", "0400", "04020161016101610162"}) {
     EXPECT_EQ(Restore(Sealed(FromHex(hex))), "-ERR Bad data format") << hex;
@@ -218,7 +218,7 @@ TEST_F(DumpTest, StreamsOfRedisAreRestored) {
   EXPECT_EQ(Run("xpending r g"), "[1, \"1-1\", \"1-1\", [[\"me\", \"1\"]]]");
 }
 
-// A stream that a damaged payload makes may hold anything, but nothing that hurts.
+// A damaged payload may restore any contents, but commands on them must be safe.
 TEST_F(DumpTest, DamagedStreamsAreRefusedOrUsable) {
   const std::string body = kStream.substr(0, kStream.size() - 10);
   for (size_t i = 0; i < body.size(); ++i) {

@@ -22,7 +22,7 @@ TEST_F(ExpireTest, EachUnitSetsTheSameClock) {
   EXPECT_EQ(Run("expiretime a"), "1700000030");
 }
 
-// The leader's wall clock was wrong by a day when the server began, or is now.
+// The leader's wall clock is off by a day, either now or when the server started.
 TEST_F(ExpireTest, AbsoluteTimesAreUnixTimes) {
   constexpr int64_t kDayMs = 86'400'000;
   for (const int64_t offset_ms : {kDayMs, -kDayMs}) {
@@ -52,7 +52,7 @@ TEST_F(ExpireTest, AbsoluteTimesAreUnixTimes) {
   }
 }
 
-TEST_F(ExpireTest, AbsoluteTimesEndWhereNumbersDo) {
+TEST_F(ExpireTest, AbsoluteTimesReachTheLargestInteger) {
   for (const int64_t offset_ms : {int64_t{1000}, int64_t{-1000}, kStartMs}) {
     SetUnixOffset(offset_ms);
     Run("set a 1");
@@ -101,7 +101,7 @@ TEST_F(ExpireTest, ATimeInThePastDeletes) {
   }
 }
 
-TEST_F(ExpireTest, Conditions) {
+TEST_F(ExpireTest, ConditionsCompareWithTheCurrentTime) {
   Run("set a 1");
   EXPECT_EQ(Run("expire a 100 xx"), "0");
   EXPECT_EQ(Run("expire a 100 gt"), "0") << "no time to live is longer than any";
@@ -119,7 +119,7 @@ TEST_F(ExpireTest, Conditions) {
   EXPECT_EQ(Run("expire a 60 lt"), "1");
 }
 
-TEST_F(ExpireTest, ConditionsThatExcludeEachOther) {
+TEST_F(ExpireTest, ConflictingConditionsAreRefused) {
   Run("set a 1");
   const std::string nx = "-ERR NX and XX, GT or LT options at the same time are not compatible";
   EXPECT_EQ(Run("expire a 1 nx xx"), nx);
@@ -150,7 +150,7 @@ TEST_F(ExpireTest, PersistRemovesTheTime) {
   EXPECT_EQ(Run("ttl a"), "-1");
 }
 
-TEST_F(ExpireTest, TheExpiryCycleRemovesOnlyWhatIsExpired) {
+TEST_F(ExpireTest, TheExpiryCycleRemovesOnlyExpiredKeys) {
   Run("set gone 1 px 10");
   Run("set renewed 1 px 10");
   Run("set lives 1");

@@ -120,7 +120,7 @@ TEST_F(GenericCommandTest, PatternsWithTooManyStarsMatchNothingAsInRedis) {
   EXPECT_TRUE(matches(1001, "**", "a")) << "neighbours are one star";
 }
 
-TEST_F(GenericCommandTest, RandomKeysAreKeys) {
+TEST_F(GenericCommandTest, RandomkeyReturnsAnExistingKey) {
   EXPECT_EQ(Run("randomkey"), "nil");
   Run("mset a 1 b 2");
   std::set<std::string> seen;
@@ -180,7 +180,7 @@ TEST_F(ScanTest, ArgumentsAreChecked) {
   EXPECT_EQ(Run("scan 18446744073709551615"), "[\"0\", []]");
 }
 
-TEST_F(GenericCommandTest, ObjectAnswersWhatIsKnown) {
+TEST_F(GenericCommandTest, ObjectReportsEncodingAndUsage) {
   Run("set a 1");
   EXPECT_EQ(Run("object encoding x"), "nil");
   EXPECT_EQ(Run("object refcount a"), "1");

@@ -43,8 +43,8 @@ TEST_F(SortTest, StoresAList) {
   EXPECT_EQ(Run("EXISTS d"), "0");
 }
 
-// A sort that stores nothing is a read, and one that reads other keys locks them all.
-TEST_F(SortTest, RowFollowsTheOptions) {
+// A sort that stores nothing is a read, and one that reads other keys locks all stripes.
+TEST_F(SortTest, KeysAndLocksFollowTheOptions) {
   const auto find = [](std::vector<std::string_view> args) {
     return CommandTable::Get().Find(args);
   };
@@ -57,7 +57,7 @@ TEST_F(SortTest, RowFollowsTheOptions) {
   EXPECT_NE(CommandTable::Stripes(*find(constant), constant).bits(), ~uint64_t{0});
 }
 
-TEST_F(SortTest, LeavesLargeSorts) {
+TEST_F(SortTest, DefersLargeSorts) {
   std::vector<std::string> add = {"SADD", "many"};
   for (int i = 0; i < 6000; ++i) add.push_back(std::to_string(i * 7 % 6000) + ".5");
   RunArgs(add);

@@ -1,5 +1,5 @@
-// Scripts and functions as they are applied. What the batch runner does with them is tested with the server
-// (tests/integration/commands/scripts_test.py).
+// Tests how scripts and functions are applied. tests/integration/commands/scripts_test.py covers
+// the batch runner's part.
 #include <string>
 
 #include "commands/scripting/script_call.h"
@@ -31,7 +31,7 @@ TEST_F(ScriptTest, SelectAndTimeStayWithinACall) {
   EXPECT_EQ(Run("EXISTS a"), "1");
 }
 
-TEST_F(ScriptTest, RefusesWhatDiffersBetweenNodes) {
+TEST_F(ScriptTest, RefusesNodeDependentCommands) {
   for (const char* const call :
        {"'INFO'", "'CLIENT', 'ID'", "'OBJECT', 'IDLETIME', 'a'", "'MEMORY', 'USAGE', 'a'",
         "'EVAL', 'return 1', 0", "'MULTI'", "'_script', 's-x', 0", "'CONFIG', 'GET', 'x'"}) {
@@ -41,7 +41,7 @@ TEST_F(ScriptTest, RefusesWhatDiffersBetweenNodes) {
   }
 }
 
-TEST_F(ScriptTest, NamesOfCallsInTheLog) {
+TEST_F(ScriptTest, LoggedCallsNameTheirProgram) {
   const std::string text = "return redis.call('INCR', 'n')";
   keyspace::ScriptStore& scripts = keyspace().scripts();
   const acl::AclUsers users;
@@ -88,8 +88,8 @@ TEST_F(ScriptTest, FunctionsAreLoadedDumpedAndRestored) {
       "-ERR Function F already exists");
 }
 
-// What redis-server 7.0 has dumped; its strings are packed.
-TEST_F(ScriptTest, ReadsWhatRedisDumped) {
+// A payload of Redis 7.0 with compressed strings.
+TEST_F(ScriptTest, RestoresFunctionsDumpedByRedis) {
   EXPECT_EQ(RunArgs({"FUNCTION", "RESTORE", std::string("\xf5\x00", 2)}),
             "-ERR DUMP payload version or checksum are wrong");
 }

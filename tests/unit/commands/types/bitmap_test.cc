@@ -12,7 +12,7 @@ TEST_F(BitmapTest, SetsAndGetsBitsOfAnyString) {
   EXPECT_EQ(Run("SETBIT b 7 1"), "1");
   EXPECT_EQ(Run("SETBIT b 20 0"), "0");
   EXPECT_EQ(Run("GET b"), std::string("\"\x01\0\0\"", 5));
-  Run("SET n 1");  // kept as an integer
+  Run("SET n 1");  // Stored as an integer.
   EXPECT_EQ(Run("SETBIT n 6 1"), "0");
   EXPECT_EQ(Run("GET n"), "\"3\"");
   EXPECT_EQ(Run("GETBIT n 1000"), "0");
@@ -68,7 +68,7 @@ TEST_F(BitmapTest, CombinesStringsOfAllLengths) {
   EXPECT_EQ(Run("EXISTS a"), "0");
 }
 
-TEST_F(BitmapTest, FieldsOverflowAsTold) {
+TEST_F(BitmapTest, FieldsFollowTheOverflowOption) {
   EXPECT_EQ(Run("BITFIELD f SET i8 0 100 INCRBY i8 0 100"), "[0, -56]");
   EXPECT_EQ(Run("BITFIELD f SET u2 102 3 OVERFLOW SAT INCRBY u2 102 1 INCRBY u2 102 -9"),
             "[0, 3, 0]");

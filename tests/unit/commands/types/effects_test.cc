@@ -64,7 +64,7 @@ TEST_F(EffectsTest, TimesAreAbsolute) {
   EXPECT_EQ(Effects({"SET k v KEEPTTL"}), "SET k v KEEPTTL");
 }
 
-TEST_F(EffectsTest, ChoicesAreNamed) {
+TEST_F(EffectsTest, EffectsNameTheChosenElements) {
   EXPECT_EQ(Effects({"SADD s a", "SPOP s"}), "srem s a");
   EXPECT_EQ(Effects({"SADD s a b", "SPOP s 9"}), "unlink s");
   EXPECT_EQ(Effects({"RPUSH l a b c", "LMPOP 2 none l LEFT COUNT 9"}), "lpop l 3");
@@ -87,13 +87,13 @@ TEST_F(EffectsTest, StreamsKeepTheirIds) {
             "xgroup SETID x g 7-1 ENTRIESREAD 3");
 }
 
-TEST_F(EffectsTest, NothingThatChangesNothing) {
+TEST_F(EffectsTest, NoOpsHaveNoEffect) {
   EXPECT_EQ(Effects({"DEL none"}), "");
   EXPECT_EQ(Effects({"GET none"}), "");
   EXPECT_EQ(Effects({"FLUSHALL"}), "FLUSHALL") << "but a replica may hold something";
 }
 
-TEST_F(EffectsTest, SeveralMakeATransaction) {
+TEST_F(EffectsTest, SeveralEffectsFormATransaction) {
   EffectList list;
   list.Add(1, std::vector<std::string_view>{"a"});
   list.Add(2, std::vector<std::string_view>{"b"});

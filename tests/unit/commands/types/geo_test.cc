@@ -12,7 +12,7 @@ class GeoTest : public CommandTest {
   }
 };
 
-TEST_F(GeoTest, TellsPlacesWithTheDigitsOfRedis) {
+TEST_F(GeoTest, PositionsHaveTheSameDigitsAsInRedis) {
   EXPECT_EQ(Run("ZSCORE sicily Palermo"), "\"3479099956230698\"");
   EXPECT_EQ(Run("GEOPOS sicily Palermo x"),
             "[[\"13.36138933897018433\", \"38.11555639549629859\"], nil]");
@@ -46,8 +46,8 @@ TEST_F(GeoTest, StoresOverTheSource) {
   EXPECT_EQ(Run("EXISTS sicily"), "0");
 }
 
-// A search of many members is finished behind the locks, with the same result.
-TEST_F(GeoTest, LeavesLargeSearches) {
+// A search of many members is deferred, and gives the same result.
+TEST_F(GeoTest, DefersLargeSearches) {
   std::vector<std::string> add = {"GEOADD", "many"};
   for (int i = 0; i < 6000; ++i) {
     add.insert(add.end(),

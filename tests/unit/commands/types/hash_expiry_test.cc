@@ -62,7 +62,7 @@ TEST_F(HashExpiryTest, TimesAreSetReadAndRemoved) {
   EXPECT_EQ(keyspace().expired_fields(), 3u);
 }
 
-TEST_F(HashExpiryTest, ConditionsTakeNoTimeForTheLatest) {
+TEST_F(HashExpiryTest, ConditionsTreatNoExpiryAsInfinite) {
   for (const auto& [condition, reply] : std::map<std::string, std::string>{
            {"NX", "[0, 0, 1]"}, {"XX", "[1, 1, 0]"}, {"GT", "[1, 0, 0]"}, {"LT", "[0, 1, 1]"}}) {
     Run("HSETEX h EX 10 FIELDS 1 early 1");
@@ -145,7 +145,7 @@ TEST_F(HashExpiryTest, OnlyIncrementsKeepTheTime) {
   EXPECT_EQ(Run("HTTL h FIELDS 4 a b c d"), "[10, 10, -1, -1]");
 }
 
-TEST_F(HashExpiryTest, WritesTakeExpiredFieldsForMissing) {
+TEST_F(HashExpiryTest, WritesTreatExpiredFieldsAsMissing) {
   Run("HSET h stays 1");
   Run("HSETEX h PX 10 FIELDS 6 a 5 b 5 c 5 d 5 e 5 f 5");
   Sleep(10);

@@ -16,7 +16,7 @@ class HashCommandTest : public CommandTest {
       RunArgs({"hset", key, "f" + n, "v" + n});
     }
   }
-  // All bulk strings of a flat or nested reply.
+  // Returns all bulk strings of a flat or nested reply.
   static std::vector<std::string> Strings(const std::string& text) {
     std::vector<std::string> strings;
     for (size_t at = text.find('"'); at != std::string::npos; at = text.find('"', at)) {
@@ -47,19 +47,19 @@ TEST_F(HashCommandTest, FieldsAreSetReadAndDeleted) {
   EXPECT_EQ(Run("hdel h a"), "0");
 }
 
-TEST_F(HashCommandTest, OddFieldsAreRefused) {
+TEST_F(HashCommandTest, AFieldWithoutAValueIsRefused) {
   EXPECT_EQ(Run("hset h a 1 b"), "-ERR wrong number of arguments for 'hset' command");
   EXPECT_EQ(Run("hmset h a 1 b"), "-ERR wrong number of arguments for 'hmset' command");
   EXPECT_EQ(Run("exists h"), "0");
 }
 
-TEST_F(HashCommandTest, HsetnxKeepsWhatIsThere) {
+TEST_F(HashCommandTest, HsetnxKeepsAnExistingField) {
   EXPECT_EQ(Run("hsetnx h a 1"), "1");
   EXPECT_EQ(Run("hsetnx h a 2"), "0");
   EXPECT_EQ(Run("hget h a"), "\"1\"");
 }
 
-TEST_F(HashCommandTest, WholeHashes) {
+TEST_F(HashCommandTest, ReadsAllFieldsAndValues) {
   EXPECT_EQ(Run("hgetall nothing"), "[]");
   EXPECT_EQ(Run("hkeys nothing"), "[]");
   Run("hset h a 1 b 2");
@@ -122,7 +122,7 @@ TEST_F(HashCommandTest, LargeHashesChangeTheirEncoding) {
   EXPECT_EQ(Run("object encoding long"), "\"hashtable\"");
 }
 
-TEST_F(HashCommandTest, RandomFieldsAreDifferentOrRepeated) {
+TEST_F(HashCommandTest, RandomFieldsRepeatOnlyWithANegativeCount) {
   EXPECT_EQ(Run("hrandfield nothing"), "nil");
   EXPECT_EQ(Run("hrandfield nothing 5"), "[]");
   for (const int size : {20, 600}) {

@@ -17,7 +17,7 @@ class HyperloglogTest : public CommandTest {
   }
 };
 
-TEST_F(HyperloglogTest, KeepsTheBytesOfRedis) {
+TEST_F(HyperloglogTest, StoresTheSameBytesAsRedis) {
   EXPECT_EQ(Run("PFADD h"), "1");
   EXPECT_EQ(Run("PFADD h a b c"), "1");
   EXPECT_EQ(Run("PFADD h b"), "0");
@@ -34,7 +34,7 @@ TEST_F(HyperloglogTest, KeepsTheBytesOfRedis) {
   EXPECT_EQ(Run("PFCOUNT h"), "4");
 }
 
-TEST_F(HyperloglogTest, BecomesDenseWhereTheSettingSaysSo) {
+TEST_F(HyperloglogTest, BecomesDenseAtTheConfiguredSize) {
   Add("h", 0, 1000);
   EXPECT_EQ(Run("PFDEBUG ENCODING h"), "sparse");
   Run("EXPIRE h 100");
@@ -61,7 +61,7 @@ TEST_F(HyperloglogTest, CountsAndMergesUnions) {
   EXPECT_EQ(Run("PFSELFTEST"), "OK");
 }
 
-TEST_F(HyperloglogTest, RefusesWhatIsNone) {
+TEST_F(HyperloglogTest, RefusesOtherValues) {
   Run("SET s HYLL");
   EXPECT_EQ(Run("PFADD s x"), "-WRONGTYPE Key is not a valid HyperLogLog string value.");
   Run("PFADD h a b c");
@@ -71,7 +71,7 @@ TEST_F(HyperloglogTest, RefusesWhatIsNone) {
   EXPECT_EQ(Run("PFADD h x"), "-INVALIDOBJ Corrupted HLL object detected");
 }
 
-// The registers come from clients, too: nothing may be read or written beyond them.
+// Clients can forge the registers, which must not cause an access out of bounds.
 TEST_F(HyperloglogTest, AnyBytesAreSafe) {
   Random random(3);
   for (int round = 0; round < 500; ++round) {

@@ -7,7 +7,7 @@ namespace {
 
 class ListTest : public CommandTest {
  protected:
-  // Fills a list with "0 element", "1 element" … as far as it is large, with one that is longer than a block.
+  // Fills a list with "0 element", "1 element" and so on until it is large. One element exceeds a block.
   void Fill(const std::string& key, int count) {
     std::vector<std::string> push = {"RPUSH", key};
     for (int i = 0; i < count; ++i) push.push_back(std::to_string(i) + " element");
@@ -65,7 +65,7 @@ TEST_F(ListTest, ALongListIsCutInTheMiddle) {
   }
 }
 
-// The only element leaves and comes again: the key must not go meanwhile.
+// Rotating a list of one element must not delete the key in between.
 TEST_F(ListTest, RotationKeepsTheTimeToLive) {
   Run("RPUSH l a");
   Run("EXPIRE l 100");
@@ -80,7 +80,7 @@ TEST_F(ListTest, RotationKeepsTheTimeToLive) {
   EXPECT_EQ(Run("LRANGE l 0 -1"), "[\"b\", \"c\"]");
 }
 
-TEST_F(ListTest, DumpTravels) {
+TEST_F(ListTest, SurvivesDumpAndRestore) {
   Run("RPUSH small a 7 -5000 70000 9223372036854775807");
   Fill("large", 1000);
   for (const std::string name : {"small", "large"}) {

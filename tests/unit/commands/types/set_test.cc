@@ -22,7 +22,7 @@ TEST_F(SetTest, AddsRemovesAndCounts) {
   EXPECT_EQ(Run("EXISTS s"), "0");
 }
 
-TEST_F(SetTest, AnotherMemberKeepsTheTimeToLive) {
+TEST_F(SetTest, AddingAMemberKeepsTheTimeToLive) {
   Run("SADD s 1 2");
   Run("EXPIRE s 100");
   EXPECT_EQ(Run("SADD s x"), "1");
@@ -70,7 +70,7 @@ TEST_F(SetTest, PopsAndMoves) {
   EXPECT_EQ(Run("SMEMBERS b"), "[\"x\"]");
 }
 
-TEST_F(SetTest, DumpTravels) {
+TEST_F(SetTest, SurvivesDumpAndRestore) {
   Run("SADD ints 1 2 300000");
   Run("SADD words a b 7");
   for (const std::string name : {"ints", "words"}) {

@@ -3,7 +3,7 @@
 #include <string>
 #include <vector>
 
-#include "commands/types/stream_read.h"
+#include "commands/core/blocking.h"
 #include "unit/commands/harness.h"
 
 namespace kiwi::commands {
@@ -56,7 +56,7 @@ TEST_F(StreamTest, ApproximateTrimmingRemovesWholeLeaves) {
   EXPECT_EQ(Run("XTRIM s MINID ~ 201"), "100");
 }
 
-TEST_F(StreamTest, EntriesGoFromConsumerToConsumer) {
+TEST_F(StreamTest, ClaimsMoveEntriesBetweenConsumers) {
   Add("s", 1, 3);
   EXPECT_EQ(Run("XGROUP CREATE s g 0"), "OK");
   EXPECT_EQ(Run("XREADGROUP GROUP g a COUNT 2 STREAMS s >"),
@@ -75,7 +75,7 @@ TEST_F(StreamTest, EntriesGoFromConsumerToConsumer) {
   EXPECT_EQ(Run("XGROUP DESTROY s g"), "1");
 }
 
-TEST_F(StreamTest, TheSecondOfTwoEqualKeysGetsWhatIsLeft) {
+TEST_F(StreamTest, ARepeatedKeyGetsTheRemainingEntries) {
   Add("s", 1, 3);
   Run("XGROUP CREATE s g 0");
   EXPECT_EQ(Run("XREADGROUP GROUP g a COUNT 2 STREAMS s s s > > >"),
@@ -83,7 +83,7 @@ TEST_F(StreamTest, TheSecondOfTwoEqualKeysGetsWhatIsLeft) {
             "[\"s\", [[\"3-0\", [\"f\", \"3\"]]]]]");
 }
 
-TEST_F(StreamTest, DumpTravelsWithItsGroups) {
+TEST_F(StreamTest, DumpAndRestoreKeepTheGroups) {
   Add("s", 1, 250);
   Run("XDEL s 7");
   Run("XADD s 300 other fields x y");
@@ -114,8 +114,9 @@ TEST_F(StreamTest, TellsWhetherABlockingReadCanAnswer) {
   const keyspace::Db db(keyspace(), 0, {.now_ms = now_ms()});
   const std::vector<std::string_view> args = {"xread", "block", "7", "streams", "s",
                                               "s",     "t",     "$", "+",       "$"};
-  EXPECT_EQ(StreamBlockMs(args), 7);
-  EXPECT_EQ(WithConcreteStreamIds(args, db),
+  const Blocking& blocking = *CommandTable::Get().Find(args)->spec->blocking;
+  EXPECT_EQ(blocking.timeout_ms(args), 7);
+  EXPECT_EQ(blocking.resolve(args, db),
             (std::vector<std::string>{"xread", "block", "7", "streams", "s", "s", "t", "6-0", "+",
                                       "0-0"}));
 }
@@ -142,7 +143,7 @@ TEST_F(StreamTest, AnEmptyReadNotesItsConsumerOnceASecond) {
   expect_times(1, 0, 1000);
 }
 
-TEST_F(StreamTest, DumpKeepsWhenConsumersWereActive) {
+TEST_F(StreamTest, DumpKeepsTheActiveTimeOfConsumers) {
   SetUnixOffset(-70);
   Add("s", 1, 1);
   Run("XGROUP CREATE s g 0");

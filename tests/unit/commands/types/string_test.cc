@@ -71,7 +71,7 @@ TEST_F(StringCommandTest, SetKeepsTheTimeToLiveWhenAsked) {
   EXPECT_EQ(Run("pttl new"), "-1");
 }
 
-TEST_F(StringCommandTest, SetRefusesOptionsThatDoNotGoTogether) {
+TEST_F(StringCommandTest, SetRefusesConflictingOptions) {
   for (const char* options : {"ex 1 px 1", "ex 1 keepttl", "keepttl ex 1", "exat 1 pxat 1", "ex",
                               "persist", "foo", "ex 1 foo"}) {
     EXPECT_EQ(Run("set a 1 " + std::string(options)), "-ERR syntax error") << options;
@@ -80,7 +80,7 @@ TEST_F(StringCommandTest, SetRefusesOptionsThatDoNotGoTogether) {
   EXPECT_EQ(Run("ttl a"), "5");
 }
 
-TEST_F(StringCommandTest, SetRefusesTimesThatMakeNoSense) {
+TEST_F(StringCommandTest, SetRefusesInvalidTimes) {
   for (const char* option : {"ex 0", "ex -1", "px 0", "exat 0", "ex 9223372036854775807",
                              "ex 9223372036854775", "px 9223372036854775807"}) {
     EXPECT_EQ(Run("set a 1 " + std::string(option)), "-ERR invalid expire time in 'set' command")
@@ -143,7 +143,7 @@ TEST_F(StringCommandTest, GetexChangesTheTimeToLive) {
   EXPECT_EQ(Run("getex a ex 0"), "-ERR invalid expire time in 'getex' command");
 }
 
-TEST_F(StringCommandTest, MgetTakesOtherTypesForMissing) {
+TEST_F(StringCommandTest, MgetTreatsOtherTypesAsMissing) {
   Run("mset a 1 b 2");
   Run("hset h f v");
   EXPECT_EQ(Run("mget a h b nothing a"), "[\"1\", nil, \"2\", nil, \"1\"]");
@@ -218,7 +218,7 @@ TEST_F(StringCommandTest, AppendKeepsTheTimeToLive) {
   EXPECT_EQ(Run("strlen n"), "3");
 }
 
-TEST_F(StringCommandTest, CountersCountAndRefuse) {
+TEST_F(StringCommandTest, CountersRefuseNonIntegersAndOverflow) {
   EXPECT_EQ(Run("incr n"), "1");
   EXPECT_EQ(Run("decrby n 11"), "-10");
   EXPECT_EQ(Run("incrby n 20"), "10");
@@ -244,7 +244,7 @@ TEST_F(StringCommandTest, CountersKeepTheTimeToLive) {
   EXPECT_EQ(Run("get n"), "\"6.5\"");
 }
 
-TEST_F(StringCommandTest, FloatsArePrintedAsPeopleWriteThem) {
+TEST_F(StringCommandTest, FloatsArePrintedAsPlainDecimals) {
   EXPECT_EQ(Run("incrbyfloat f 10.5"), "\"10.5\"");
   EXPECT_EQ(Run("incrbyfloat f 0.1"), "\"10.6\"");
   EXPECT_EQ(Run("incrbyfloat f -10.6"), "\"0\"");
@@ -280,7 +280,7 @@ TEST_F(StringCommandTest, LcsFindsTextLengthAndPlaces) {
   EXPECT_EQ(Run("lcs a nothing len"), "0");
 }
 
-TEST_F(StringCommandTest, LcsRefuses) {
+TEST_F(StringCommandTest, LcsRefusesInvalidCalls) {
   Run("set a x");
   Run("hset h f v");
   EXPECT_EQ(Run("lcs a h"), "-ERR The specified keys must contain string values");

@@ -7,7 +7,7 @@ namespace {
 
 class ZsetPopTest : public CommandTest {};
 
-TEST_F(ZsetPopTest, BlockingPopsTakeWhatIsThere) {
+TEST_F(ZsetPopTest, BlockingPopsReturnExistingMembers) {
   EXPECT_EQ(Run("BZPOPMIN z 0"), "nil");
   Run("ZADD z 1 a 2 b 3 c");
   EXPECT_EQ(Run("BZPOPMIN nosuch z 0"), "[\"z\", \"a\", \"1\"]");
@@ -17,7 +17,7 @@ TEST_F(ZsetPopTest, BlockingPopsTakeWhatIsThere) {
   EXPECT_EQ(Run("BZPOPMAX z x"), "-ERR timeout is not a float or out of range");
 }
 
-TEST_F(ZsetPopTest, WaitsOnlyWhereNothingCanBeAnswered) {
+TEST_F(ZsetPopTest, WaitsOnlyIfThereIsNoReplyYet) {
   EXPECT_FALSE(Ready({"bzpopmin", "a", "z", "0"}));
   EXPECT_TRUE(Ready({"bzpopmin", "a", "z", "x"}));
   EXPECT_FALSE(Ready({"bzmpop", "0", "2", "a", "z", "min"}));

@@ -1,4 +1,4 @@
-// Arguments and replies that the commands of sorted sets share.
+// Functions that the commands of sorted sets and the geospatial commands share.
 #pragma once
 
 #include <cstddef>
@@ -8,39 +8,11 @@
 
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
-#include "commands/types/rank_range.h"
 #include "keyspace/types/zset_value.h"
 
 namespace kiwi::commands {
 
-enum class RangeKind : uint8_t { kRank, kScore, kLex };
-
-// A range that two arguments choose. It keeps their bounds as they were given, the lower one first.
-class RangeSpec {
- public:
-  // False: the error is written.
-  bool Parse(Context& ctx, RangeKind kind, std::string_view low, std::string_view high);
-  // `reverse`: ranks count from the last member.
-  RankRange In(const keyspace::ZsetReader& set, bool reverse) const;
-
- private:
-  struct Bound {
-    double score = 0;
-    std::string_view member;
-    int infinity = 0;  // of members: -1 before all, 1 behind all
-    bool exclusive = false;
-  };
-  static bool ParseScore(std::string_view text, Bound* bound);
-  static bool ParseMember(std::string_view text, Bound* bound);
-
-  RangeKind kind_ = RangeKind::kRank;
-  int64_t first_ = 0;
-  int64_t last_ = 0;
-  Bound low_;
-  Bound high_;
-};
-
-// One member, with its score if wanted: flat in RESP2, as a pair in RESP3.
+// Replies with a member, and optionally its score: flat in RESP2, and as a pair in RESP3.
 inline void ReplyMember(protocol::ReplyWriter& reply, const keyspace::ScoredMember& item,
                         bool with_score) {
   if (with_score && reply.resp3()) reply.Array(2);
@@ -51,9 +23,6 @@ inline void ReplyMemberCount(protocol::ReplyWriter& reply, size_t count, bool wi
   reply.Array(with_scores && !reply.resp3() ? 2 * count : count);
 }
 
-// Reads "numkeys key …" from args[at] on. False: the error is written.
-bool NumberedKeysArg(Context& ctx, size_t at, Args* keys);
-
 // The options of ZADD and GEOADD.
 struct AddOptions {
   bool only_new = false;       // NX
@@ -63,10 +32,10 @@ struct AddOptions {
   bool count_changed = false;  // CH
   bool increment = false;      // INCR
 };
-// Adds the members to the set under args[1], or gives them other scores, and replies.
+// Adds the members to the sorted set at args[1] or updates their scores, and replies.
 void AddMembers(Context& ctx, const AddOptions& options,
                 std::span<const keyspace::ScoredMember> items);
-// Replies if AddMembers would change nothing. False: it may, and there is no reply.
+// Replies and returns true if AddMembers would change nothing.
 bool AddsNothing(Context& ctx, const AddOptions& options,
                  std::span<const keyspace::ScoredMember> items);
 
@@ -81,8 +50,8 @@ Cost CostOfMembers(const Items& items) {
   return cost;
 }
 
-// Puts members with scores in the place of whatever is under the key, and replies with their number. Their
-// bytes must not lie there.
+// Replaces the key by a sorted set of `items`, and replies with their number. The items must not
+// point into the key's old value.
 template <typename Items>
 void StoreMembers(Context& ctx, std::string_view key, const Items& items) {
   ctx.db.Delete(key);

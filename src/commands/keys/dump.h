@@ -1,4 +1,4 @@
-// Takes whole values out of the keyspace and puts them in, for DUMP, RESTORE and the migration of slots.
+// Serializes and restores whole values, for DUMP, RESTORE and the migration of slots.
 #pragma once
 
 #include <cstdint>
@@ -17,24 +17,26 @@ bool IsSlowToDump(const keyspace::Object& object);
 // Returns a function that encodes the value as it is now. The function needs no lock and runs once.
 std::function<std::string()> HoldForDump(const keyspace::Db& db, const keyspace::Object& object);
 
-// Takes an encoded piece of a value, and an estimate of its memory. Returns false if it wants no more.
+// Receives an encoded piece of a value and an estimate of its memory. Returns false to stop.
 using PieceSink = FunctionRef<bool(std::string piece, size_t memory_bytes)>;
-// Encodes one piece at a time, and at least one. It runs once. No stripe may be held when it runs or is destroyed.
+// Passes one or more pieces to a sink. May be called once. No stripe may be held when it runs or is
+// destroyed.
 using HeldPieces = std::function<void(PieceSink)>;
-// Is like HoldForDump, but splits the value into small ones, which ExtendValue joins again.
+// Works like HoldForDump, but splits the value into small pieces, which ExtendValue joins again.
 HeldPieces HoldForDumpInPieces(const keyspace::Db& db, const keyspace::Object& object);
 
-// Tells eviction how a key has been used. Negative numbers are unknown.
+// The usage of a key, for eviction. Negative numbers mean unknown.
 struct KeyUsage {
   int64_t idle_s = -1;
-  int64_t frequency = -1;  // It is at most 255.
+  int64_t frequency = -1;  // At most 255.
 };
 
 // Replaces the key by `value`, which it may move from. `at_ms` is a time of the replicated clock, or kNoExpiry. A
 // value that has expired only deletes the key. The caller holds the key's stripe exclusively.
 void RestoreValue(keyspace::Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
                   const KeyUsage& use);
-// Is like RestoreValue, but appends to the value that the key has. Returns false if the two do not fit together.
+// Works like RestoreValue, but appends to the key's value. Returns false if the two do not fit
+// together.
 bool ExtendValue(keyspace::Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
                  const KeyUsage& use);
 

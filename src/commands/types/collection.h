@@ -1,0 +1,194 @@
+// Parts that the commands of lists, hashes, sets and sorted sets share.
+#pragma once
+
+#include <algorithm>
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <unordered_map>
+#include <unordered_set>
+
+#include "base/hash.h"
+#include "base/random.h"
+#include "base/thresholds.h"
+#include "commands/core/args.h"
+#include "commands/core/budget.h"
+#include "commands/core/deferred_reply.h"
+#include "keyspace/types/hash_value.h"
+
+namespace kiwi::commands {
+
+// --- ranges of ranks ---
+
+// Ranks [begin, end).
+struct RankRange {
+  size_t begin = 0;
+  size_t end = 0;
+  size_t size() const { return end - begin; }
+};
+
+// Both ranks are inclusive. Negative ones count from the end of `size` elements.
+inline RankRange RanksBetween(int64_t first, int64_t last, size_t size) {
+  const auto count = static_cast<int64_t>(size);
+  first = std::max<int64_t>(first < 0 ? first + count : first, 0);
+  last = std::min(last < 0 ? last + count : last, count - 1);
+  if (first > last) return {};
+  return {static_cast<size_t>(first), static_cast<size_t>(last) + 1};
+}
+
+// Returns true if the ranks args[2] and args[3] select few elements, whatever the collection's size.
+bool NamesFewRanks(Args args);
+
+// --- pops from the first of several keys ---
+
+// Parses a timeout in seconds, and returns it in milliseconds. 0 means no timeout.
+int64_t NextTimeoutMs(ArgParser& parser);
+// Returns false after replying with an error if the timeout is malformed.
+bool TimeoutArg(Context& ctx, std::string_view text);
+
+// The keywords for the two ends of a collection. The value is true for the last end.
+using PopEnds = Keyword<bool>[2];
+
+// The arguments of LMPOP and ZMPOP: numkeys key... end [COUNT count].
+struct PopRequest {
+  Args keys;
+  bool last = false;
+  size_t count = 1;
+};
+PopRequest ParsePopRequest(ArgParser& parser, const PopEnds& ends);
+
+// Returns true if `object` is null, for writes that pop from the first key that exists. Removes an
+// expired key, because the clients that wait for it may be the only ones that ever look at it.
+inline bool IsMissing(Context& ctx, std::string_view key, const keyspace::Object* object) {
+  if (object == nullptr) ctx.db.DeleteExpired(key);
+  return object == nullptr;
+}
+
+// Functions for Blocking, for calls of the form "key... timeout". A key of another type counts as
+// ready, because the reply is an error.
+bool ReadyOfKeys(Args args, const keyspace::Db& db);
+std::optional<int64_t> TimeoutOfKeys(Args args);
+// Functions for Blocking, for calls in which a PopRequest follows the timeout.
+bool ReadyOfRequest(Args args, const keyspace::Db& db, const PopEnds& ends);
+std::optional<int64_t> TimeoutOfRequest(Args args);
+
+// --- random picks ---
+
+// The arguments of HRANDFIELD and ZRANDMEMBER after the key.
+struct RandomPicks {
+  int64_t count = 0;  // If negative, the picks are independent and may repeat.
+  bool with_values = false;
+};
+// `option` is "withvalues" or "withscores".
+RandomPicks ParseRandomPicks(ArgParser& parser, std::string_view option);
+
+// Distinct picks of less than 1/kFewOf of a collection are drawn one by one. More are selected in
+// a pass over all elements.
+inline constexpr size_t kFewOf = 8;
+
+// Returns true if the picks take long or make a large reply, and so should be deferred.
+inline bool AreManyPicks(const keyspace::Object& object, size_t size, int64_t count) {
+  const uint64_t picks = static_cast<uint64_t>(count < 0 ? -count : count);
+  const uint64_t steps = count < 0 || picks < size / kFewOf ? picks : size;
+  return steps > kMaxStepsAtOnce || picks * (object.memory_bytes() / size) > kMaxBytesAtOnce;
+}
+
+// Visits `count` distinct positions below `size`, by Floyd's sampling: each step draws a position
+// up to `last`, and takes `last` itself if that position is already taken.
+template <typename Visit>
+void PickPositions(Random& random, size_t size, size_t count, Visit visit) {
+  std::unordered_set<size_t> taken;
+  for (size_t last = size - count; last < size; ++last) {
+    size_t pick = random.Below(last + 1);
+    if (!taken.insert(pick).second) taken.insert(pick = last);
+    visit(pick);
+  }
+}
+
+// Replies with random fields. Values follow their fields in a flat array in RESP2, and form pairs
+// with them in RESP3. Hash has size(), At(i) and ForEach(visit), as LiveFields and HashImage do.
+template <typename Hash>
+class FieldPicker {
+ public:
+  FieldPicker(protocol::ReplyWriter& reply, const Hash& hash, uint64_t seed, bool with_values)
+      : reply_(reply), hash_(hash), random_(seed), with_values_(with_values) {}
+
+  // A negative count asks for independent picks.
+  void Pick(int64_t count) {
+    if (count < 0) {
+      Repeated(static_cast<uint64_t>(-count));
+    } else {
+      Distinct(static_cast<uint64_t>(count));
+    }
+  }
+
+ private:
+  void Repeated(uint64_t count) {
+    ReplyBound bound(reply_);
+    if (!bound.Admits(count)) return;
+    Header(count);
+    for (uint64_t i = 0; i < count; ++i) {
+      Emit(hash_.At(random_.Below(hash_.size())));
+      if (bound.Exceeded()) return;
+    }
+  }
+
+  // Picks `count` distinct fields, or all if there are fewer.
+  void Distinct(uint64_t count) {
+    const size_t size = hash_.size();
+    Header(std::min<uint64_t>(count, size));
+    if (count >= size) return hash_.ForEach([&](keyspace::HashField pair) { Emit(pair); });
+    if (count < size / kFewOf) {
+      return PickPositions(random_, size, count,
+                           [&](size_t position) { Emit(hash_.At(position)); });
+    }
+    // Selection sampling: takes each field with the probability wanted / to_come.
+    uint64_t wanted = count;
+    uint64_t to_come = size;
+    hash_.ForEach([&](keyspace::HashField pair) {
+      if (random_.Below(to_come--) >= wanted) return;
+      Emit(pair);
+      --wanted;
+    });
+  }
+
+  void Header(uint64_t count) { reply_.Array(with_values_ && !reply_.resp3() ? count * 2 : count); }
+
+  void Emit(keyspace::HashField pair) {
+    if (with_values_ && reply_.resp3()) reply_.Array(2);
+    reply_.Bulk(pair.field);
+    if (with_values_) reply_.Bulk(pair.value);
+  }
+
+  protocol::ReplyWriter& reply_;
+  const Hash& hash_;
+  Random random_;
+  const bool with_values_;
+};
+
+// --- intersections, unions and differences ---
+
+using MemberSet = std::unordered_set<std::string, StringHash, std::equal_to<>>;
+using MemberScores = std::unordered_map<std::string, double, StringHash, std::equal_to<>>;
+
+// The most memory that a short member takes in a large set or sorted set.
+inline constexpr uint64_t kMemberBytesMax = 96;
+
+// Returns the cost of looking up a member in `sets` sets.
+inline Cost CostOfLookups(std::string_view member, size_t sets) {
+  return {.work = static_cast<int64_t>(sets) * (kElementWork / 4 + CopyWork(member.size()))};
+}
+
+// For a difference: returns true if one table of the members of all other sets is faster than
+// looking up each member of the first set in each of them.
+inline bool TableIsFaster(size_t first_size, size_t others_size, size_t others) {
+  return others_size < first_size * others;
+}
+
+// Parses the optional LIMIT of SINTERCARD and ZINTERCARD. Returns 0 if there is none.
+int64_t ParseCardLimit(ArgParser& parser);
+
+}  // namespace kiwi::commands
