@@ -7,6 +7,8 @@ namespace kiwi {
 
 // --- clocks ---
 
+inline constexpr int64_t kNsPerMs = 1'000'000;
+
 // Thread-safe.
 class Clock {
  public:

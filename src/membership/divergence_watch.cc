@@ -3,6 +3,7 @@
 #include <memory>
 #include <utility>
 
+#include "base/clock.h"
 #include "base/log.h"
 #include "base/numbers.h"
 #include "commands/core/args.h"

@@ -6,13 +6,12 @@
 #include <string>
 #include <utility>
 
+#include "base/clock.h"
 #include "base/status.h"
 #include "raft/core/message.h"
 #include "raft/transport/transport.h"
 
 namespace kiwi::membership {
-
-inline constexpr int64_t kNsPerMs = 1'000'000;
 
 inline std::string Named(raft::NodeId id) { return "node " + std::to_string(id); }
 

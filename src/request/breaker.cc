@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/clock.h"
 #include "base/log.h"
 
 namespace kiwi::request {
@@ -12,7 +13,6 @@ using runtime::Priority;
 
 namespace {
 
-constexpr int64_t kNsPerMs = 1'000'000;
 
 }  // namespace
 

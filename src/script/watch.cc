@@ -8,8 +8,6 @@
 namespace kiwi::script {
 namespace {
 
-constexpr int64_t kNsPerMs = 1'000'000;
-
 std::atomic<int64_t> g_threshold_ns{5000 * kNsPerMs};
 
 struct List {
