@@ -34,7 +34,7 @@ constexpr std::string_view kForeignNames[] = {
     // Other commands
     "cluster|cancelslotmigrations", "cluster|flushslot", "cluster|getslotmigrations",
     "cluster|migrateslots", "cluster|migration", "cluster|syncslots", "hotkeys", "hotkeys|",
-    "increx", "trimslots", "xcfgset", "xidmprecord", "xnack"};
+    "trimslots", "xcfgset", "xidmprecord", "xnack"};
 
 // `name` is a rule without its sign, such as "@json" or "cluster|flushslot", in any case.
 bool IsForeignName(std::string_view name) {

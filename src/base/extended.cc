@@ -84,6 +84,12 @@ bool Extended::Parse(std::string_view text, Extended* value) {
   return true;
 }
 
+Extended Extended::Max() {
+  Mpfr number;
+  mpfr_set_ui_2exp(number.get(), UINT64_MAX, 16384 - kSignificandBits, MPFR_RNDN);
+  return number.ToExtended();
+}
+
 bool Extended::finite() const { return mpfr_number_p(Mpfr(*this).get()) != 0; }
 
 // Scales the number to an integer, because mpfr_snprintf is several times slower.
@@ -111,6 +117,16 @@ Extended operator+(const Extended& a, const Extended& b) {
   Extended::Mpfr sum(a);
   mpfr_add(sum.get(), sum.get(), Extended::Mpfr(b).get(), MPFR_RNDN);
   return sum.ToExtended();
+}
+
+Extended operator-(const Extended& a, const Extended& b) {
+  Extended::Mpfr difference(a);
+  mpfr_sub(difference.get(), difference.get(), Extended::Mpfr(b).get(), MPFR_RNDN);
+  return difference.ToExtended();
+}
+
+bool operator<(const Extended& a, const Extended& b) {
+  return mpfr_less_p(Extended::Mpfr(a).get(), Extended::Mpfr(b).get()) != 0;
 }
 
 }  // namespace kiwi

@@ -24,6 +24,9 @@ class Extended {
   // and a number that overflows or underflows to zero.
   static bool Parse(std::string_view text, Extended* value);
 
+  // Returns the largest finite number.
+  static Extended Max();
+
   bool finite() const;
   // Formats the number as "%.17Lf" does, but without trailing zeros and never as "-0".
   // The number must be finite.
@@ -31,6 +34,8 @@ class Extended {
 
   // Rounds to nearest, ties to even. The sum is not finite if it overflows or an operand is not finite.
   friend Extended operator+(const Extended& a, const Extended& b);
+  friend Extended operator-(const Extended& a, const Extended& b);
+  friend bool operator<(const Extended& a, const Extended& b);
 
  private:
   class Mpfr;

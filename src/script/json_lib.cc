@@ -13,6 +13,9 @@
 namespace kiwi::script {
 namespace {
 
+// A table whose metatable has this field is encoded as an array, even if it is empty.
+constexpr char kArrayMark[] = "__is_cjson_array";
+
 // Stored in the interpreter's memory, as an upvalue of all functions.
 struct Options {
   bool sparse_convert = false;
@@ -21,7 +24,8 @@ struct Options {
   int encode_depth_max = 1000;
   int decode_depth_max = 1000;
   int precision = 14;
-  bool keep_buffer = true;  // reported, but has no effect
+  bool keep_buffer = true;    // reported, but has no effect
+  bool marks_arrays = false;  // Decoded arrays get a metatable with kArrayMark.
   enum Invalid : uint8_t { kRefused, kAllowed, kAsNull };
   Invalid encode_invalid = kRefused;
   Invalid decode_invalid = kAllowed;
@@ -142,7 +146,12 @@ void Encoder::Table(int depth) {
     luaL_error(L_, "Cannot serialise, excessive nesting (%d)", depth);
   }
   luaL_checkstack(L_, 4, "excessive nesting");
-  if (const int64_t length = ArrayLength(); length > 0) {
+  bool marked = false;
+  if (luaL_getmetafield(L_, -1, kArrayMark) != 0) {
+    marked = lua_toboolean(L_, -1) != 0;
+    lua_pop(L_, 1);
+  }
+  if (const int64_t length = ArrayLength(); length > 0 || (length == 0 && marked)) {
     text_.push_back('[');
     for (int64_t i = 1; i <= length; ++i) {
       if (i > 1) text_.push_back(',');
@@ -471,6 +480,12 @@ void Decoder::Object(int depth) {
 void Decoder::Array(int depth) {
   CheckDepth(depth);
   lua_newtable(L_);
+  if (options_.marks_arrays) {
+    lua_newtable(L_);
+    lua_pushboolean(L_, 1);
+    lua_setfield(L_, -2, kArrayMark);
+    lua_setmetatable(L_, -2);
+  }
   Next();
   if (token_ == Token::kArrayEnd) return;
   for (int i = 1;; ++i, Next()) {
@@ -558,6 +573,7 @@ int SetDecodeDepth(lua_State* L) {
 }
 int SetPrecision(lua_State* L) { return IntegerOption(L, 1, &OptionsOf(L).precision, 1, 14); }
 int SetKeepBuffer(lua_State* L) { return BooleanOption(L, 1, &OptionsOf(L).keep_buffer); }
+int SetMarksArrays(lua_State* L) { return BooleanOption(L, 1, &OptionsOf(L).marks_arrays); }
 int SetEncodeInvalid(lua_State* L) { return InvalidOption(L, &OptionsOf(L).encode_invalid, true); }
 int SetDecodeInvalid(lua_State* L) { return InvalidOption(L, &OptionsOf(L).decode_invalid, false); }
 
@@ -578,6 +594,7 @@ constexpr luaL_Reg kJsonFunctions[] = {{"encode", Encode},
                                        {"encode_keep_buffer", OneOption<SetKeepBuffer>},
                                        {"encode_invalid_numbers", OneOption<SetEncodeInvalid>},
                                        {"decode_invalid_numbers", OneOption<SetDecodeInvalid>},
+                                       {"decode_array_with_array_mt", OneOption<SetMarksArrays>},
                                        {"new", New},
                                        {nullptr, nullptr}};
 

@@ -12,6 +12,7 @@
 #include "base/bits.h"
 #include "base/function_ref.h"
 #include "base/numbers.h"
+#include "base/text.h"
 #include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
@@ -242,12 +243,24 @@ uint64_t EndOfSetbit(Args args) {
 //
 // A string that is shorter than the longest one counts as padded with zero bytes.
 
-enum class BitOperation : uint8_t { kAnd, kOr, kXor, kNot };
+enum class BitOperation : uint8_t {
+  kAnd,
+  kOr,
+  kXor,
+  kNot,
+  kOne,    // Bits that are set in exactly one source.
+  kDiff,   // Bits of the first source that no other has.
+  kDiff1,  // Bits of the other sources that the first lacks.
+  kAndor,  // Bits of the first source that another has too.
+};
 
-constexpr Keyword<BitOperation> kBitOperations[] = {{"and", BitOperation::kAnd},
-                                                    {"or", BitOperation::kOr},
-                                                    {"xor", BitOperation::kXor},
-                                                    {"not", BitOperation::kNot}};
+constexpr Keyword<BitOperation> kBitOperations[] = {
+    {"and", BitOperation::kAnd},     {"or", BitOperation::kOr},      {"xor", BitOperation::kXor},
+    {"not", BitOperation::kNot},     {"one", BitOperation::kOne},    {"diff", BitOperation::kDiff},
+    {"diff1", BitOperation::kDiff1}, {"andor", BitOperation::kAndor}};
+
+// Returns true if the operation combines the first source with the union of the others.
+bool SinglesOutFirst(BitOperation operation) { return operation >= BitOperation::kDiff; }
 
 // Sets each word of `to` to combine(word, the corresponding word of `from`).
 template <typename CombineBits>
@@ -266,10 +279,12 @@ void CombineWords(char* to, std::string_view from, CombineBits combine) {
   }
 }
 
-// `to` has `size` bytes, and `from` at most as many.
+// Combines one block. `to` has `size` bytes and `from` at most as many. For the operations that
+// single out the first source, `from` is that source and `to` the union of the others.
 void CombineInto(char* to, size_t size, std::string_view from, BitOperation operation) {
   switch (operation) {
     case BitOperation::kAnd:
+    case BitOperation::kAndor:
       CombineWords(to, from, [](uint64_t a, uint64_t b) { return a & b; });
       std::memset(to + from.size(), 0, size - from.size());
       break;
@@ -277,31 +292,56 @@ void CombineInto(char* to, size_t size, std::string_view from, BitOperation oper
       CombineWords(to, from, [](uint64_t a, uint64_t b) { return a | b; });
       break;
     case BitOperation::kXor:
+    case BitOperation::kOne:
       CombineWords(to, from, [](uint64_t a, uint64_t b) { return a ^ b; });
       break;
     case BitOperation::kNot:  // Has one source, of which `to` is a copy.
       CombineWords(to, from, [](uint64_t, uint64_t b) { return ~b; });
       break;
+    case BitOperation::kDiff:
+      CombineWords(to, from, [](uint64_t a, uint64_t b) { return b & ~a; });
+      std::memset(to + from.size(), 0, size - from.size());
+      break;
+    case BitOperation::kDiff1:
+      CombineWords(to, from, [](uint64_t a, uint64_t b) { return a & ~b; });
+      break;
+  }
+}
+
+// For ONE: adds to `repeated` the bits of `from` that the earlier sources have set. `parity` is the
+// XOR of those sources.
+void NoteRepeatedBits(char* repeated, const char* parity, std::string_view from) {
+  for (size_t i = 0; i < from.size(); ++i) {
+    repeated[i] = static_cast<char>(repeated[i] | (parity[i] & from[i]));
   }
 }
 
 // Works block by block, so that the result stays in the cache while all sources are combined.
-void CombineBits(char* to, size_t size, std::span<const std::string_view> sources,
+void CombineBits(char* to, size_t size, std::span<std::string_view> sources,
                  BitOperation operation) {
   constexpr size_t kBlockBytes = 16 << 10;
+  const bool singles_out = SinglesOutFirst(operation);
+  const std::span<std::string_view> folded = sources.subspan(singles_out ? 1 : 0);
+  // The longest sources come first, so after the first that has ended, all have.
+  std::ranges::sort(folded, std::greater(), [](std::string_view source) { return source.size(); });
+  std::string repeated;
   for (size_t at = 0; at < size; at += kBlockBytes) {
     const size_t block = std::min(kBlockBytes, size - at);
     const auto part = [&](std::string_view source) {
       return source.substr(std::min(at, source.size()), block);
     };
-    const std::string_view first = part(sources[0]);
+    const std::string_view first = part(folded[0]);
     std::memset(std::copy(first.begin(), first.end(), to + at), 0, block - first.size());
     if (operation == BitOperation::kNot) CombineInto(to + at, block, first, operation);
-    // The sources are sorted by descending length, so after the first that has ended, all have.
-    for (const std::string_view source : sources.subspan(1)) {
-      CombineInto(to + at, block, part(source), operation);
+    if (operation == BitOperation::kOne) repeated.assign(block, 0);
+    for (const std::string_view source : folded.subspan(1)) {
+      if (operation == BitOperation::kOne) NoteRepeatedBits(repeated.data(), to + at, part(source));
+      CombineInto(to + at, block, part(source), singles_out ? BitOperation::kOr : operation);
       if (source.size() <= at) break;
     }
+    if (singles_out) CombineInto(to + at, block, part(sources[0]), operation);
+    if (operation == BitOperation::kOne)
+      CombineInto(to + at, block, repeated, BitOperation::kDiff1);
   }
 }
 
@@ -312,6 +352,10 @@ void Bitop(Context& ctx) {
   if (operation == BitOperation::kNot && keys.size() != 1) {
     return ctx.reply.Error("ERR BITOP NOT must be called with a single source key.");
   }
+  if (SinglesOutFirst(*operation) && keys.size() < 2) {
+    return ctx.reply.Error("ERR BITOP " + AsciiUpper(ctx.args[1]) +
+                           " must be called with at least two source keys.");
+  }
   std::vector<StringScratch> scratch(keys.size());
   std::vector<std::string_view> sources(keys.size());
   size_t size = 0;
@@ -321,7 +365,6 @@ void Bitop(Context& ctx) {
     if (object != nullptr) sources[i] = StringBytes(*object, scratch[i]);
     size = std::max(size, sources[i].size());
   }
-  std::ranges::sort(sources, std::greater(), [](std::string_view source) { return source.size(); });
   if (size == 0) {
     ctx.db.Delete(ctx.args[2]);
   } else {
@@ -559,9 +602,9 @@ constexpr CommandSpec kBitmapCommands[] = {
           "Finds the first set or clear bit of a string, or of a range of it."}),
     Spec(
         "bitop", Bitop, -4, kWrite | kDenyOom, {.keys = {2, -1, 1}, .key_specs = kBitopKeys},
-        {"(AND | OR | XOR | NOT) destination key...", "2.6.0",
+        {"(AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE) destination key...", "2.6.0",
          "O(N) where N is the total length of the strings",
-         "Stores what AND, OR, XOR or NOT makes of strings, bit by bit."},
+         "Combines strings bit by bit, and stores the result."},
         {.growth = GrowthOfBitop, .events = {'$', "set", EventRule::kStores}, .cost = CostOfBitop}),
     Spec("bitfield", Bitfield<true>, -2, kWrite | kDenyOom | kCheap,
          {.keys = {1, 1, 1}, .key_specs = kBitfieldKeys, .key_flags_of = KeyFlagsOfBitfield},

@@ -536,6 +536,148 @@ void EffectOfIncrbyfloat(const AppliedCommand& done, EffectWriter& out) {
 constexpr uint32_t kFlags = kWrite | kDenyOom | kFast;
 constexpr uint16_t kKeyFlags = kKeyRW | kKeyAccess | kKeyUpdate;
 
+// --- INCREX ---
+
+struct IncrexOptions {
+  bool by_float = false;
+  std::optional<std::string_view> increment;
+  std::optional<std::string_view> lower;
+  std::optional<std::string_view> upper;
+  bool saturates = false;
+  ExpiryOption expiry;        // Its keyword is PERSIST.
+  bool keeps_expiry = false;  // ENX: only a key without a time to live gets one.
+};
+
+// No option may be repeated.
+IncrexOptions ParseIncrex(ArgParser& parser) {
+  IncrexOptions options;
+  const auto eat_value = [&](std::string_view word, std::optional<std::string_view>* value) {
+    if (*value || !parser.Eat(word, 1)) return false;
+    *value = parser.Next();
+    return true;
+  };
+  ExpiryOption& expiry = options.expiry;
+  while (parser.More()) {
+    if (eat_value("byfloat", &options.increment)) {
+      options.by_float = true;
+      continue;
+    }
+    parser.Require(eat_value("byint", &options.increment) || eat_value("lbound", &options.lower) ||
+                   eat_value("ubound", &options.upper) ||
+                   (!options.saturates && parser.EatFlag("saturate", &options.saturates)) ||
+                   (!options.keeps_expiry && parser.EatFlag("enx", &options.keeps_expiry)) ||
+                   (!expiry.unit && !expiry.has_keyword && expiry.Eat(parser, "persist")));
+  }
+  parser.Require(!options.keeps_expiry || !expiry.has_keyword);
+  return options;
+}
+
+// The arithmetic of INCREX BYINT. Sums are exact, so an overflow is just a result out of bounds.
+struct IntegerCounter {
+  using Number = __int128;
+  static constexpr std::string_view kMalformed = " is not an integer or out of range";
+  static constexpr KeyEvent kEvent = {'$', "incrby"};
+
+  static Number Lowest() { return INT64_MIN; }
+  static Number Highest() { return INT64_MAX; }
+  static bool Fits(Number number) { return number >= Lowest() && number <= Highest(); }
+  static bool Parse(std::string_view text, Number* number) {
+    int64_t value = 0;
+    if (!ParseInt64(text, &value)) return false;
+    *number = value;
+    return true;
+  }
+  static void Store(Context& ctx, Number number, int64_t at_ms) {
+    StringSetInt(ctx.db, ctx.args[1], static_cast<int64_t>(number), at_ms);
+  }
+  static void Reply(Context& ctx, Number number) {
+    ctx.reply.Integer(static_cast<int64_t>(number));
+  }
+};
+
+// The arithmetic of INCREX BYFLOAT.
+struct FloatCounter {
+  using Number = Extended;
+  static constexpr std::string_view kMalformed = " is not a valid float";
+  static constexpr KeyEvent kEvent = {'$', "incrbyfloat"};
+
+  static Number Lowest() { return Extended() - Highest(); }
+  static Number Highest() { return Extended::Max(); }
+  static bool Fits(const Number& number) { return number.finite(); }
+  static bool Parse(std::string_view text, Number* number) { return Extended::Parse(text, number); }
+  static void Store(Context& ctx, const Number& number, int64_t at_ms) {
+    StringSet(ctx.db, ctx.args[1], number.ToString(), at_ms);
+  }
+  static void Reply(Context& ctx, const Number& number) { ctx.reply.DoubleText(number.ToString()); }
+};
+
+// Stores the new value of INCREX with the expiry that the options ask for.
+template <typename Counter>
+void StoreCounter(Context& ctx, const IncrexOptions& options, const Object* old, int64_t at_ms,
+                  const typename Counter::Number& value) {
+  const int64_t old_ms = old != nullptr ? old->expire_at_ms() : kNoExpiry;
+  if (options.expiry.has_keyword) {
+    ReportEvents(ctx, Counter::kEvent, old_ms != kNoExpiry ? kPersistEvent : KeyEvent());
+    Counter::Store(ctx, value, kNoExpiry);
+  } else if (!options.expiry.unit || (options.keeps_expiry && old_ms != kNoExpiry)) {
+    ReportEvents(ctx, Counter::kEvent);
+    Counter::Store(ctx, value, old_ms);
+  } else if (at_ms > ctx.now_ms()) {
+    ReportEvents(ctx, Counter::kEvent, kExpireEvent);
+    Counter::Store(ctx, value, at_ms);
+  } else {
+    ctx.db.Delete(ctx.args[1]);
+  }
+}
+
+template <typename Counter>
+void IncrementWithin(Context& ctx, ArgParser& parser, const IncrexOptions& options) {
+  using Number = typename Counter::Number;
+  const auto parse = [&](std::optional<std::string_view> text, std::string_view name,
+                         Number number) {
+    if (text && !Counter::Parse(*text, &number)) {
+      parser.Fail("ERR " + std::string(name).append(Counter::kMalformed));
+    }
+    return number;
+  };
+  const Number increment = parse(options.increment.value_or("1"), "Increment", {});
+  parser.Require(Counter::Fits(increment), "ERR BYFLOAT increment cannot be Infinity");
+  const Number lower = parse(options.lower, "LBOUND", Counter::Lowest());
+  const Number upper = parse(options.upper, "UBOUND", Counter::Highest());
+  parser.Require(!(upper < lower), "ERR LBOUND can't be greater than UBOUND");
+  parser.Require(!options.keeps_expiry || options.expiry.unit,
+                 "ERR ENX flag requires an expiration");
+  int64_t at_ms = kNoExpiry;
+  const Object* object = nullptr;
+  if (!parser.Check(ctx) || !ExpiryArg(ctx, options.expiry, "increx", &at_ms) ||
+      !FindOfType(ctx, ctx.args[1], Type::kString, &object)) {
+    return;
+  }
+
+  StringScratch scratch;
+  const Number old = parse(object != nullptr ? StringBytes(*object, scratch) : "0", "value", {});
+  parser.Require(Counter::Fits(old), "ERR value cannot be Infinity");
+  if (!parser.Check(ctx)) return;
+  const Number sum = old + increment;
+  const bool in_bounds = Counter::Fits(sum) && !(sum < lower) && !(upper < sum);
+  const bool changes = in_bounds || options.saturates;
+  const Number value = changes ? std::clamp(sum, lower, upper) : old;
+  if (!Counter::Fits(value) || !Counter::Fits(value - old)) {
+    return ctx.reply.Error("ERR applied increment would overflow");
+  }
+  if (changes) StoreCounter<Counter>(ctx, options, object, at_ms, value);
+  ctx.reply.Array(2);
+  Counter::Reply(ctx, value);
+  Counter::Reply(ctx, value - old);
+}
+
+void Increx(Context& ctx) {
+  ArgParser parser(ctx.args, 2);
+  const IncrexOptions options = ParseIncrex(parser);
+  options.by_float ? IncrementWithin<FloatCounter>(ctx, parser, options)
+                   : IncrementWithin<IntegerCounter>(ctx, parser, options);
+}
+
 // --- LCS ---
 //
 // Finds the longest common subsequence with the classic table of (|a| + 1) * (|b| + 1) lengths, but
@@ -826,6 +968,12 @@ constexpr CommandSpec kStringCommands[] = {
          {"key amount", "2.6.0", "O(1)",
           "Adds a decimal fraction to the number under a key; a missing key counts as 0."},
          {.events = {'$', "incrbyfloat"}, .effect = EffectOfIncrbyfloat}),
+    Spec("increx", Increx, -2, kFlags, OneKey(kKeyFlags),
+         {"key [BYFLOAT amount | BYINT increment] [LBOUND min] [UBOUND max] [SATURATE] [EX seconds "
+          "| PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] "
+          "[ENX]",
+          "8.8.0", "O(1)", "Increments a number within bounds, and sets its time to live."},
+         {.events = {'$'}, .effect = effects::Strings}),
     Spec("lcs", Lcs, -3, kReadOnly, {.keys = {1, 2, 1}, .key_flags = kKeyRO | kKeyAccess},
          {"key1 key2 [LEN] [IDX] [MINMATCHLEN count] [WITHMATCHLEN]", "7.0.0",
           "O(N*M) where N and M are the lengths of the two strings",

@@ -33,12 +33,14 @@ Args NextNumberedKeys(ArgParser& parser, std::string_view command) {
 }
 
 enum class ZsetOperation : uint8_t { kIntersection, kUnion, kDifference };
-enum class Aggregate : uint8_t { kSum, kMin, kMax };
+enum class Aggregate : uint8_t { kSum, kMin, kMax, kCount };
 
 // One input of an operation: a set or a sorted set, with its weight.
 class Source {
  public:
-  Source(const Object* object, double weight) : weight_(weight) {
+  // With `counts`, every member has the score 1, as in a plain set.
+  Source(const Object* object, double weight, bool counts = false)
+      : weight_(weight), counts_(counts) {
     if (object == nullptr) return;
     if (object->type() == Type::kSet) {
       set_.emplace(*object);
@@ -56,7 +58,7 @@ class Source {
   std::optional<double> Score(std::string_view member) const {
     if (set_) return set_->Contains(member) ? std::optional(weight_) : std::nullopt;
     const auto score = sorted_ ? sorted_->Score(member) : std::nullopt;
-    return score ? std::optional(*score * weight_) : std::nullopt;
+    return score ? std::optional(counts_ ? weight_ : *score * weight_) : std::nullopt;
   }
   void ForEach(FunctionRef<void(std::string_view member, double score)> visit) const {
     if (set_) return set_->ForEach([&](std::string_view member) { visit(member, weight_); });
@@ -80,11 +82,12 @@ class Source {
 
  private:
   double Weighted(double score) const {
-    const double weighted = score * weight_;
+    const double weighted = counts_ ? weight_ : score * weight_;
     return std::isnan(weighted) ? 0 : weighted;  // Infinity times 0.
   }
 
   double weight_;
+  bool counts_;
   std::optional<SetReader> set_;
   std::optional<ZsetReader> sorted_;
 };
@@ -142,8 +145,10 @@ struct CombineOptions {
 
 void ParseCombineOptions(ArgParser& parser, ZsetOperation operation, bool may_have_scores,
                          CombineOptions* options) {
-  static constexpr Keyword<Aggregate> kAggregates[] = {
-      {"sum", Aggregate::kSum}, {"min", Aggregate::kMin}, {"max", Aggregate::kMax}};
+  static constexpr Keyword<Aggregate> kAggregates[] = {{"sum", Aggregate::kSum},
+                                                       {"min", Aggregate::kMin},
+                                                       {"max", Aggregate::kMax},
+                                                       {"count", Aggregate::kCount}};
   const bool weighs = operation != ZsetOperation::kDifference;
   while (parser.More()) {
     if (weighs && parser.Eat("weights", options->weights.size())) {
@@ -159,8 +164,8 @@ void ParseCombineOptions(ArgParser& parser, ZsetOperation operation, bool may_ha
 }
 
 // Returns false after replying with an error if a key holds neither a set nor a sorted set.
-bool FindSources(Context& ctx, ZsetOperation operation, Args keys,
-                 const std::vector<double>& weights, std::vector<Source>* sources) {
+bool FindSources(Context& ctx, ZsetOperation operation, Args keys, const CombineOptions& options,
+                 std::vector<Source>* sources) {
   struct Found {
     const Object* object;
     double weight;
@@ -173,14 +178,16 @@ bool FindSources(Context& ctx, ZsetOperation operation, Args keys,
       ctx.reply.Error(kWrongType);
       return false;
     }
-    found.push_back({object, weights[i], Source(object, 1).size()});
+    found.push_back({object, options.weights[i], Source(object, 1).size()});
   }
   if (operation != ZsetOperation::kDifference) {
     std::stable_sort(found.begin(), found.end(),
                      [](const Found& a, const Found& b) { return a.size < b.size; });
   }
   sources->reserve(found.size());
-  for (const Found& one : found) sources->emplace_back(one.object, one.weight);
+  for (const Found& one : found) {
+    sources->emplace_back(one.object, one.weight, options.aggregate == Aggregate::kCount);
+  }
   return true;
 }
 
@@ -200,7 +207,7 @@ bool CombineArgs(Context& ctx, size_t at, ZsetOperation operation, bool may_have
   ParseCombineOptions(parser, operation, may_have_scores, options);
   if (!parser.Check(ctx)) return false;
   std::vector<Source> sources;
-  if (!FindSources(ctx, operation, keys, options->weights, &sources)) return false;
+  if (!FindSources(ctx, operation, keys, *options, &sources)) return false;
   *result = CombineZsets(operation, options->aggregate, sources);
   return true;
 }
@@ -236,8 +243,8 @@ void Zintercard(Context& ctx) {
   const Args keys = NextNumberedKeys(parser, ctx.args[0]);
   if (!parser.Check(ctx)) return;
   std::vector<Source> sources;
-  const std::vector<double> weights(keys.size(), 1);
-  if (!FindSources(ctx, ZsetOperation::kIntersection, keys, weights, &sources)) return;
+  const CombineOptions options = {.weights = std::vector<double>(keys.size(), 1)};
+  if (!FindSources(ctx, ZsetOperation::kIntersection, keys, options, &sources)) return;
   const int64_t limit = ParseCardLimit(parser);
   if (!parser.Check(ctx)) return;
   const auto others = std::span(sources).subspan(1);
@@ -286,12 +293,12 @@ constexpr std::string_view kZsetAlgebraCost =
 constexpr CommandSpec kZsetAlgebraCommands[] = {
     Spec("zunion", ReplyZsetResult<ZsetOperation::kUnion>, -3, kReadOnly | kMovableKeys,
          {.key_specs = kReadKeys, .find_keys = FindNumberedKeys},
-         {"numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM | MIN | MAX)] [WITHSCORES]", "6.2.0",
-          kZsetAlgebraCost, "Returns the members that at least one set has."}),
+         {"numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM | MIN | MAX | COUNT)] [WITHSCORES]",
+          "6.2.0", kZsetAlgebraCost, "Returns the members that at least one set has."}),
     Spec("zinter", ReplyZsetResult<ZsetOperation::kIntersection>, -3, kReadOnly | kMovableKeys,
          {.key_specs = kReadKeys, .find_keys = FindNumberedKeys},
-         {"numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM | MIN | MAX)] [WITHSCORES]", "6.2.0",
-          kZsetAlgebraCost, "Returns the members that all sets have."},
+         {"numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM | MIN | MAX | COUNT)] [WITHSCORES]",
+          "6.2.0", kZsetAlgebraCost, "Returns the members that all sets have."},
          {.cost = CostOfIntersection}),
     Spec("zdiff", ReplyZsetResult<ZsetOperation::kDifference>, -3, kReadOnly | kMovableKeys,
          {.key_specs = kReadKeys, .find_keys = FindNumberedKeys},
@@ -306,14 +313,14 @@ constexpr CommandSpec kZsetAlgebraCommands[] = {
     Spec("zunionstore", StoreZsetResult<ZsetOperation::kUnion>, -4,
          kWrite | kDenyOom | kMovableKeys,
          {.keys = {1, 1, 1}, .key_specs = kZsetStoreKeys, .find_keys = FindStoreKeys},
-         {"destination numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM | MIN | MAX)]", "2.0.0",
-          kZsetAlgebraCost, "Stores the members that at least one set has."},
+         {"destination numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM | MIN | MAX | COUNT)]",
+          "2.0.0", kZsetAlgebraCost, "Stores the members that at least one set has."},
          {.growth = GrowthOfZsetStore, .events = {'z', "zunionstore", EventRule::kStores}}),
     Spec("zinterstore", StoreZsetResult<ZsetOperation::kIntersection>, -4,
          kWrite | kDenyOom | kMovableKeys,
          {.keys = {1, 1, 1}, .key_specs = kZsetStoreKeys, .find_keys = FindStoreKeys},
-         {"destination numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM | MIN | MAX)]", "2.0.0",
-          kZsetAlgebraCost, "Stores the members that all sets have."},
+         {"destination numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM | MIN | MAX | COUNT)]",
+          "2.0.0", kZsetAlgebraCost, "Stores the members that all sets have."},
          {.growth = GrowthOfZsetStore,
           .events = {'z', "zinterstore", EventRule::kStores},
           .cost = CostOfIntersection}),
