@@ -148,7 +148,7 @@ std::string DescribeAllowed(const OptionSpec& row) {
     case OptionType::kIntegers:
       return fmt::format("{} ascending integers from {} to {}", row.words, row.min, row.max);
     case OptionType::kEvents:
-      return "letters out of Ag$lshzxeKEtmdn";
+      return "letters out of Ag$lshzxeKEtmdnocaSTIV";
     case OptionType::kPercentiles:
       return "numbers from 0 to 100";
     case OptionType::kSavePoints:

@@ -173,11 +173,12 @@ inline constexpr OptionSpec kStorageOptions[] = {
           "on all nodes."),
     Enum("maxmemory-policy", "noeviction",
          "volatile-lru|volatile-lfu|volatile-random|volatile-ttl|allkeys-lru|allkeys-lfu|allkeys-"
-         "random|noeviction|volatile-lrfu|allkeys-lrfu",
+         "random|noeviction|volatile-lrfu|allkeys-lrfu|volatile-lrm|allkeys-lrm",
          kMutable,
          "Keys that are evicted to keep maxmemory: of all keys or of those with a time to live, "
          "the least recently used (lru), the least frequently used (lfu), by both (lrfu, which "
-         "misses least), any, or those that expire soonest. noeviction: none. Equal on all nodes."),
+         "misses least), the least recently modified (lrm), any, or those that expire soonest. "
+         "noeviction: none. Equal on all nodes."),
     Int("maxmemory-samples", "5", 1, 1000, kMutable,
         "Number of keys compared to find one to remove. Higher values choose better and cost more. "
         "Equal on all nodes."),
@@ -208,7 +209,8 @@ inline constexpr OptionSpec kStorageOptions[] = {
           "0: maxmemory but at least 64mb, or 512mb without maxmemory. Equal on all nodes."),
     Of(OptionType::kEvents, "notify-keyspace-events", "", kMutable,
        "Changes of keys that are published: K and E choose the channels (__keyspace@0__:key, "
-       "__keyevent@0__:event), the other letters the classes of events, A nearly all of them; "
+       "__keyevent@0__:event), S, T, I and V those that name fields of hashes, the other letters "
+       "the classes of events, A nearly all of them; "
        "empty: "
        "none. Equal on all nodes."),
     Int("hash-max-listpack-entries", "512", 0, kUint32Max, kMutable,

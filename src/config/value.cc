@@ -121,7 +121,7 @@ Result<Value> ParseEvents(const std::string& word) {
                kOthers.find(c) != std::string_view::npos) {
       set[static_cast<unsigned char>(c)] = true;
     } else {
-      return Bad("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.");
+      return Bad("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.");
     }
   }
   const auto is_set = [&](char c) { return set[static_cast<unsigned char>(c)]; };

@@ -14,7 +14,7 @@
 namespace kiwi::config {
 
 // Of notify-keyspace-events, in the order in which Redis shows them; A stands for the first ten.
-inline constexpr std::string_view kEventClasses = "g$lshzxetdKEmn";
+inline constexpr std::string_view kEventClasses = "g$lshzxetdKEmnocaSTIV";
 
 struct OutputLimit {
   uint64_t hard_bytes = 0;  // 0: none

@@ -5,6 +5,7 @@
 #include <array>
 #include <atomic>
 #include <cstdint>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -33,15 +34,17 @@ struct Cause {
   // Non-null while commands are followed (Keyspace::FollowCommands). If the arguments do not
   // determine the result, the handler adds equivalent commands here.
   std::vector<std::vector<std::string>>* effects = nullptr;
+  mutable std::vector<std::string_view> fields = {};  // See commands::ReportFields.
 };
 
 // The views are valid during the call only.
 struct KeyChange {
   int db = 0;
   std::string_view key;
-  const Object* object = nullptr;  // new value; null if the key was removed
-  const Cause* cause = nullptr;    // null if unknown
-  bool created = false;            // there was no such key before
+  const Object* object = nullptr;     // new value; null if the key was removed
+  const Cause* cause = nullptr;       // null if unknown
+  bool created = false;               // there was no such key before
+  std::optional<Type> old_type = {};  // absent if there was no such key
 };
 
 // Describes expired fields that a command has removed from a live hash, before its own changes.

@@ -82,6 +82,7 @@ const Object* Db::Look(std::string_view key) const {
 void Db::NoteAccess(const Object& object) const {
   const uint32_t now_s = std::max(static_cast<uint32_t>(access_.now_ms / 1000), access_.access_s);
   const KeyspaceOptions& options = keyspace_.options();
+  if (IgnoresReads(options.eviction_policy())) return;  // Edit notes the changes.
   if (CountsUses(options.eviction_policy())) return object.NoteAccess(object.access().Used(now_s));
   if (!CountsAccesses(options.eviction_policy()))
     return object.NoteAccess(object.access().At(now_s));

@@ -39,6 +39,7 @@ Edit::Edit(Db& db, std::string_view key)
   object_ = stripe_->table(slot_).Find(hash_, key_);
   const int64_t now_ms = db.access().now_ms;
   if (object_ != nullptr && object_->ExpiredAt(now_ms)) RemoveExpired(now_ms);
+  if (object_ != nullptr) old_type_ = object_->type();
 }
 
 void Edit::RemoveExpired(int64_t now_ms) {
@@ -73,6 +74,8 @@ void Edit::RaiseChange() {
   const bool again = cause_ != nullptr && std::exchange(cause_->last_key, hash_) == hash_;
   if (!again) state.CountChanges(1);
   impl_.checksum.AddChange(log_index_, db_index_, hash_, object_);
+  if (IgnoresReads(options().eviction_policy()) && object_ != nullptr)
+    object_->NoteAccess(access());
   if (auto* const watch = impl_.slot_watch.listener()) [[unlikely]]
     watch->OnKeyChanged(slot_, key_);
   // WATCH sees the move of the whole slot instead (Db::ChangedSince).
@@ -84,7 +87,8 @@ void Edit::RaiseChange() {
                                 .key = key_,
                                 .object = object_,
                                 .cause = cause_,
-                                .created = created_ && object_ != nullptr});
+                                .created = created_ && object_ != nullptr,
+                                .old_type = old_type_});
 }
 
 void Edit::Touch() {

@@ -5,6 +5,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string_view>
 
 #include "keyspace/impl.h"
@@ -37,8 +38,11 @@ class Edit {
   void FieldExpiriesChanged();
   // Counts the fields, and reports them to the listener.
   void ReportExpired(const ExpiredFields& fields);
-  // See Keyspace::FollowCommands.
-  bool followed() const { return cause_ != nullptr && cause_->effects != nullptr; }
+  // Returns true if somebody needs the names of expired fields: a replica or a subscriber.
+  bool followed() const {
+    return (cause_ != nullptr && cause_->effects != nullptr) ||
+           (options().notify_keyspace_events & kSubkeyChannels) != 0;
+  }
   int home() const { return StripeOf(slot_); }  // Body::home for new bodies
   uint64_t hash_seed() const { return impl_.options.hash_seed; }
   const KeyspaceOptions& options() const { return impl_.options; }
@@ -83,6 +87,7 @@ class Edit {
   bool changed_ = false;
   bool watched_ = true;
   bool created_ = false;
+  std::optional<Type> old_type_;
   Database& database_;
   DbStripe* stripe_;
   Object* object_ = nullptr;

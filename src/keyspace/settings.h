@@ -30,19 +30,31 @@ enum class EvictionPolicy : int64_t {
   kNoEviction,
   kVolatileLrfu,
   kAllkeysLrfu,
+  kVolatileLrm,
+  kAllkeysLrm,
 };
 // Returns true if only keys with a time to live are evicted.
 constexpr bool IsVolatile(EvictionPolicy policy) {
-  return policy < EvictionPolicy::kAllkeysLru || policy == EvictionPolicy::kVolatileLrfu;
+  return policy < EvictionPolicy::kAllkeysLru || policy == EvictionPolicy::kVolatileLrfu ||
+         policy == EvictionPolicy::kVolatileLrm;
 }
-constexpr bool CountsUses(EvictionPolicy policy) { return policy > EvictionPolicy::kNoEviction; }
+constexpr bool CountsUses(EvictionPolicy policy) {
+  return policy == EvictionPolicy::kVolatileLrfu || policy == EvictionPolicy::kAllkeysLrfu;
+}
+// Returns true if only a change of a key resets its idle time.
+constexpr bool IgnoresReads(EvictionPolicy policy) {
+  return policy >= EvictionPolicy::kVolatileLrm;
+}
 constexpr bool CountsAccesses(EvictionPolicy policy) {
   return policy == EvictionPolicy::kVolatileLfu || policy == EvictionPolicy::kAllkeysLfu;
 }
 
 // The classes of notify-keyspace-events: bit i of the setting stands for the i-th letter.
-inline constexpr std::string_view kEventClasses = "g$lshzxetdKEmn";
+inline constexpr std::string_view kEventClasses = "g$lshzxetdKEmnocaSTIV";
 constexpr int64_t EventClass(char letter) { return int64_t{1} << kEventClasses.find(letter); }
+// The channels whose messages name the changed fields of a hash.
+inline constexpr int64_t kSubkeyChannels =
+    EventClass('S') | EventClass('T') | EventClass('I') | EventClass('V');
 
 struct KeyspaceOptions {
   int64_t databases = 16;
@@ -111,7 +123,7 @@ inline constexpr Setting kSettings[] = {
      std::numeric_limits<int64_t>::max()},
     {"maxmemory", &KeyspaceOptions::maxmemory, 0, std::numeric_limits<int64_t>::max()},
     {"maxmemory-policy", &KeyspaceOptions::maxmemory_policy, 0,
-     static_cast<int64_t>(EvictionPolicy::kAllkeysLrfu)},
+     static_cast<int64_t>(EvictionPolicy::kAllkeysLrm)},
     {"maxmemory-samples", &KeyspaceOptions::maxmemory_samples, 1, 1000},
     {"lfu-log-factor", &KeyspaceOptions::lfu_log_factor, 0, std::numeric_limits<int32_t>::max()},
     {"lfu-decay-time", &KeyspaceOptions::lfu_decay_time, 0, std::numeric_limits<int32_t>::max()},

@@ -1,5 +1,7 @@
 #include "pubsub/keyspace_events.h"
 
+#include <spdlog/fmt/fmt.h>
+
 #include <string>
 #include <utility>
 
@@ -24,6 +26,9 @@ void KeyspaceEvents::OnCommandDone(const keyspace::Db& db) {
   commands::ForEachKeyEvent(changed, *db.access().cause,
                             [&](const commands::ChangedKey& change, keyspace::KeyEvent event) {
                               Publish(event.event_class, event.name, change.db, change.key);
+                              if (event.event_class != 'h') return;
+                              PublishFields('h', event.name, change.db, change.key,
+                                            db.access().cause->fields);
                             });
 }
 
@@ -44,7 +49,10 @@ void KeyspaceEvents::OnFieldsExpired(int db, std::string_view key,
                                      const keyspace::ExpiredFields& fields) {
   if (fields.followed && feed_.any()) feed_.NoteExpiredFields(db, key, fields);
   const char event_class = fields.overwritten ? 'h' : 'x';
-  if (Wanted(EventClass(event_class))) Publish(event_class, "hexpired", db, key);
+  if (!Wanted(EventClass(event_class))) return;
+  Publish(event_class, "hexpired", db, key);
+  PublishFields(event_class, "hexpired", db, key,
+                std::vector<std::string_view>(fields.names.begin(), fields.names.end()));
 }
 
 void KeyspaceEvents::OnPublished(bool sharded, std::string_view channel, std::string_view message,
@@ -98,16 +106,47 @@ void KeyspaceEvents::Publish(char event_class, std::string_view event, int db,
   const int64_t wanted = classes();
   if ((wanted & EventClass(event_class)) == 0) return;
   const std::string suffix = "@" + std::to_string(db) + "__:";
-  const auto deliver = [&](std::string channel, std::string_view text) {
-    // Only the applier may look at the staged messages, and misses come from any thread.
-    if (event_class == 'm' || staged_.empty()) {
-      channels_.Deliver(SubscriptionKind::kChannel, channel, text);
-    } else {
-      Stage({.channel = std::move(channel), .text = std::string(text), .barrier = std::nullopt});
+  if ((wanted & EventClass('K')) != 0)
+    Deliver(event_class, "__keyspace" + suffix + std::string(key), event);
+  if ((wanted & EventClass('E')) != 0)
+    Deliver(event_class, "__keyevent" + suffix + std::string(event), key);
+}
+
+// The channels and payloads are those of Redis 8.8's subkey notifications.
+void KeyspaceEvents::PublishFields(char event_class, std::string_view event, int db,
+                                   std::string_view key, std::span<const std::string_view> fields) {
+  const int64_t wanted = classes();
+  if (fields.empty() || (wanted & EventClass(event_class)) == 0) return;
+  std::string list;
+  for (const std::string_view field : fields) {
+    list += fmt::format("{}{}:{}", list.empty() ? "" : ",", field.size(), field);
+  }
+  if ((wanted & EventClass('S')) != 0) {
+    Deliver(event_class, fmt::format("__subkeyspace@{}__:{}", db, key),
+            fmt::format("{}|{}", event, list));
+  }
+  if ((wanted & EventClass('T')) != 0) {
+    Deliver(event_class, fmt::format("__subkeyevent@{}__:{}", db, event),
+            fmt::format("{}:{}|{}", key.size(), key, list));
+  }
+  // A line break in the key would make the channel's name ambiguous.
+  if ((wanted & EventClass('I')) != 0 && key.find('\n') == std::string_view::npos) {
+    for (const std::string_view field : fields) {
+      Deliver(event_class, fmt::format("__subkeyspaceitem@{}__:{}\n{}", db, key, field), event);
     }
-  };
-  if ((wanted & EventClass('K')) != 0) deliver("__keyspace" + suffix + std::string(key), event);
-  if ((wanted & EventClass('E')) != 0) deliver("__keyevent" + suffix + std::string(event), key);
+  }
+  if ((wanted & EventClass('V')) != 0) {
+    Deliver(event_class, fmt::format("__subkeyspaceevent@{}__:{}|{}", db, event, key), list);
+  }
+}
+
+void KeyspaceEvents::Deliver(char event_class, std::string channel, std::string_view text) {
+  // Only the applier may look at the staged messages, and misses come from any thread.
+  if (event_class == 'm' || staged_.empty()) {
+    channels_.Deliver(SubscriptionKind::kChannel, channel, text);
+  } else {
+    Stage({.channel = std::move(channel), .text = std::string(text), .barrier = std::nullopt});
+  }
 }
 
 }  // namespace kiwi::pubsub

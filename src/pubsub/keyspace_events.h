@@ -73,6 +73,9 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
   }
   bool Wanted(int64_t some) const { return channels_.has_listeners() && (classes() & some) != 0; }
   void Publish(char event_class, std::string_view event, int db, std::string_view key);
+  void PublishFields(char event_class, std::string_view event, int db, std::string_view key,
+                     std::span<const std::string_view> fields);
+  void Deliver(char event_class, std::string channel, std::string_view text);
 
   const keyspace::Keyspace& keyspace_;
   Pubsub& pubsub_;

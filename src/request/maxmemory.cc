@@ -83,6 +83,8 @@ uint64_t ScoreOf(const keyspace::Object& object, const KeyspaceOptions& options,
   switch (options.eviction_policy()) {
     case EvictionPolicy::kVolatileLru:
     case EvictionPolicy::kAllkeysLru:
+    case EvictionPolicy::kVolatileLrm:
+    case EvictionPolicy::kAllkeysLrm:
       return object.access().IdleSeconds(now_s);
     case EvictionPolicy::kVolatileLfu:
     case EvictionPolicy::kAllkeysLfu:

@@ -13,6 +13,12 @@ bool PlacesValue(const KeyEvents& events) {
          (events.rule == EventRule::kMoves || events.rule == EventRule::kStores);
 }
 
+void RaiseIfReplaced(const ChangedKey& change, FunctionRef<void(KeyEvent)> raise) {
+  if (!change.exists || !change.old_type) return;
+  raise({'o', "overwritten"});
+  if (change.old_type != change.type) raise({'c', "type_changed"});
+}
+
 void RaiseByRule(const KeyEvents& events, const ChangedKey& change, bool is_first,
                  FunctionRef<void(KeyEvent)> raise) {
   const EventRule rule = events.rule;
@@ -22,9 +28,14 @@ void RaiseByRule(const KeyEvents& events, const ChangedKey& change, bool is_firs
   }
   const bool is_target = rule == EventRule::kMoves && !is_first;
   const std::string_view own = is_target ? events.target_event : events.event;
+  const bool places = PlacesValue(events);
+  if (!places && (rule == EventRule::kSets || rule == EventRule::kStores))
+    RaiseIfReplaced(change, raise);
   if (!own.empty()) raise({events.event_class, own});
   for (const KeyEvent event : change.reported) raise(event);
-  if (!change.exists && rule != EventRule::kEvicts && !PlacesValue(events)) {
+  if (places) {
+    RaiseIfReplaced(change, raise);
+  } else if (!change.exists && rule != EventRule::kEvicts) {
     raise({kGeneric, "del"});
   }
 }
@@ -34,11 +45,14 @@ void RaiseByRule(const KeyEvents& events, const ChangedKey& change, bool is_firs
 void AddChange(const keyspace::KeyChange& change, std::vector<ChangedKey>* changes) {
   // A value changes more than once if it is converted to another encoding or replaces another one.
   if (changes->empty() || changes->back().db != change.db || changes->back().key != change.key) {
-    changes->push_back(
-        {.db = change.db, .key = std::string(change.key), .created = change.created});
+    changes->push_back({.db = change.db,
+                        .key = std::string(change.key),
+                        .created = change.created,
+                        .old_type = change.old_type});
   }
   ChangedKey& changed = changes->back();
   changed.exists = change.object != nullptr;
+  if (changed.exists) changed.type = change.object->type();
   for (const KeyEvent event : std::exchange(change.cause->reported, {})) {
     const bool repeated = !changed.reported.empty() && changed.reported.back().name == event.name;
     if (!event.name.empty() && !repeated) changed.reported.push_back(event);

@@ -1,9 +1,11 @@
 // Turns the changes of a write into the events of notify-keyspace-events.
 //
 // The command's row (KeyEvents) names the event that every call raises. The handler reports the
-// events that depend on its arguments. "new", "del" and "expired" follow from the state of the key.
+// events that depend on its arguments. "new", "overwritten", "type_changed", "del" and "expired" follow
+// from the state of the key.
 #pragma once
 
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -24,11 +26,22 @@ struct ChangedKey {
   bool created = false;
   bool exists = false;
   std::vector<KeyEvent> reported = {};
+  std::optional<keyspace::Type> old_type = {};  // Absent if the key did not exist.
+  keyspace::Type type = {};                     // Set if it exists.
 };
 
 // Reports events for the next key that the handler changes. They follow the event of the row.
 inline void ReportEvents(const Context& ctx, KeyEvent first, KeyEvent second = {}) {
   if (const keyspace::Cause* cause = ctx.db.access().cause) cause->reported = {first, second};
+}
+
+// Reports the hash fields that the handler changes, for the channels that name them. Takes every
+// `step`-th element of `fields`, whose bytes must be arguments of the call.
+inline void ReportFields(const Context& ctx, Args fields, size_t step = 1) {
+  const keyspace::Cause* const cause = ctx.db.access().cause;
+  const int64_t wanted = ctx.keyspace.options().notify_keyspace_events;
+  if (cause == nullptr || (wanted & keyspace::kSubkeyChannels) == 0) return;
+  for (size_t i = 0; i < fields.size(); i += step) cause->fields.push_back(fields[i]);
 }
 
 // Adds a change, which must have a cause, to the earlier changes of its command.

@@ -57,6 +57,7 @@ bool CheckHash(Context& ctx) {
 // Returns how many fields are new.
 int64_t SetFields(Context& ctx) {
   HashWriter hash(ctx.db, ctx.args[1]);
+  ReportFields(ctx, ctx.args.subspan(2), 2);
   int64_t added = 0;
   for (size_t i = 2; i + 1 < ctx.args.size(); i += 2) {
     added += hash.Set(ctx.args[i], ctx.args[i + 1]);
@@ -80,6 +81,7 @@ void Hsetnx(Context& ctx) {
   if (!CheckHash(ctx)) return;
   HashWriter hash(ctx.db, ctx.args[1]);
   const bool missing = !hash.Get(ctx.args[2]);
+  ReportFields(ctx, ctx.args.subspan(2, 1));
   if (missing) hash.Set(ctx.args[2], ctx.args[3]);
   ctx.reply.Integer(missing);
 }
@@ -91,7 +93,9 @@ void Hdel(Context& ctx) {
   if (object != nullptr) {
     HashWriter hash(ctx.db, ctx.args[1]);
     for (const std::string_view field : ctx.args.subspan(2)) {
-      deleted += hash.Delete(field);
+      if (!hash.Delete(field)) continue;
+      ++deleted;
+      ReportFields(ctx, {&field, 1});
       if (hash.size() == 0) break;
     }
   }
@@ -111,6 +115,7 @@ void Hincrby(Context& ctx) {
   char digits[kMaxInt64Chars];
   const char* end = FormatInt64(digits, value);
   hash.Set(ctx.args[2], {digits, static_cast<size_t>(end - digits)}, keyspace::kKeepExpiry);
+  ReportFields(ctx, ctx.args.subspan(2, 1));
   ctx.reply.Integer(value);
 }
 
@@ -129,6 +134,7 @@ void Hincrbyfloat(Context& ctx) {
   if (!value.finite()) return ctx.reply.Error(kIncrementNan);
   const std::string text = value.ToString();
   hash.Set(ctx.args[2], text, keyspace::kKeepExpiry);
+  ReportFields(ctx, ctx.args.subspan(2, 1));
   ctx.reply.Bulk(text);
 }
 
@@ -427,6 +433,7 @@ void Retime(Context& ctx, Args fields, int64_t at_ms, const ExpireConditions& co
       report(deletes ? kFieldDeleted : kFieldChanged);
     }
   }
+  ReportFields(ctx, changed);
   if (deletes) {
     ctx.keyspace.CountExpiredFields(changed.size());
     ReportEvents(ctx, {'h', "hexpired"});
@@ -503,6 +510,7 @@ size_t TakeFields(Context& ctx, Args fields) {
     value ? ctx.reply.Bulk(*value) : ctx.reply.Null();
     if (hash.Delete(field)) deleted.push_back(field);
   }
+  ReportFields(ctx, deleted);
   NoteFields(ctx, "hdel", {}, 0, deleted);
   return deleted.size();
 }
@@ -600,6 +608,7 @@ void Hsetex(Context& ctx) {
   if (!FieldTimeArg(ctx, options.expiry, "hsetex", &at_ms)) return;
   if (!MeetsFieldCondition(ctx, object, pairs, options.fields_must_exist))
     return ctx.reply.Integer(0);
+  ReportFields(ctx, pairs, 2);
   if (options.expiry.unit && at_ms <= ctx.now_ms()) {
     SetExpiredFields(ctx, pairs);
   } else {

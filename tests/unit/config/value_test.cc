@@ -66,7 +66,7 @@ TEST(Value, RefusesInRedisWords) {
   EXPECT_EQ(Set("maxmemory-clients", "101%"), "! percentage argument must be less or equal to 100");
   EXPECT_EQ(Set("maxmemory-clients", "x"), "! argument must be a memory or percent value");
   EXPECT_EQ(Set("notify-keyspace-events", "KQ"),
-            "! Invalid event class character. Use 'Ag$lshzxeKEtmdn'.");
+            "! Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.");
   EXPECT_EQ(Set("client-output-buffer-limit", "foo 1 1 1"),
             "! Invalid client class specified in buffer limit configuration.");
   EXPECT_EQ(Set("client-output-buffer-limit", "normal 1 1"),
