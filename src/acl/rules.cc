@@ -34,7 +34,7 @@ constexpr std::string_view kForeignNames[] = {
     // Other commands
     "cluster|cancelslotmigrations", "cluster|flushslot", "cluster|getslotmigrations",
     "cluster|migrateslots", "cluster|migration", "cluster|syncslots", "hotkeys", "hotkeys|",
-    "trimslots", "xcfgset", "xidmprecord", "xnack"};
+    "trimslots"};
 
 // `name` is a rule without its sign, such as "@json" or "cluster|flushslot", in any case.
 bool IsForeignName(std::string_view name) {

@@ -96,6 +96,11 @@ bool MayHaveTag(std::string_view key) {
 
 }  // namespace
 
+std::array<uint64_t, 2> Hash128(std::string_view bytes) {
+  const XXH128_hash_t hash = XXH3_128bits(bytes.data(), bytes.size());
+  return {hash.low64, hash.high64};
+}
+
 uint64_t Hash64(std::string_view bytes, uint64_t seed) {
   return XXH3_64bits_withSeed(bytes.data(), bytes.size(), seed);
 }

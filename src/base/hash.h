@@ -1,6 +1,7 @@
 // Hashes and checksums.
 #pragma once
 
+#include <array>
 #include <cstdint>
 #include <string>
 #include <string_view>
@@ -15,6 +16,9 @@ inline constexpr int kSlotCount = 16384;
 
 // 64-bit XXH3; stable across machines and releases, so it may be stored.
 uint64_t Hash64(std::string_view bytes, uint64_t seed);
+
+// 128-bit XXH3 without a seed. The low half comes first.
+std::array<uint64_t, 2> Hash128(std::string_view bytes);
 
 // The checksum of Kiwi's records, on disk and on the network.
 inline uint64_t Checksum64(std::string_view bytes) { return Hash64(bytes, 0); }

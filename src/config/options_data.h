@@ -239,6 +239,12 @@ inline constexpr OptionSpec kStorageOptions[] = {
           "Maximum size of a block of a stream; 0: no limit. Equal on all nodes."),
     Int("stream-node-max-entries", "100", 0, kNoLimit, kMutable,
         "Maximum number of entries in a block of a stream; 0: no limit. Equal on all nodes."),
+    Int("stream-idmp-duration", "100", 1, 86400, kMutable,
+        "Seconds for which XADD IDMP recognises a duplicate, unless XCFGSET says otherwise. Equal "
+        "on all nodes."),
+    Int("stream-idmp-maxsize", "100", 1, 10000, kMutable,
+        "Number of messages of each producer that XADD IDMP remembers, unless XCFGSET says "
+        "otherwise. Equal on all nodes."),
     Bytes("checkpoint-bytes-per-second", "64mb", 0, kNoLimit, kOwn | kMutable,
           "Rate at which a checkpoint saves the data, so that the log can still use the disk; 0: "
           "no limit. A checkpoint goes faster while the log grows quickly."),

@@ -86,7 +86,7 @@ class FileImport {
 
   Status SurveyCommand(Command command) {
     needs_.replays = true;
-    if (!TranslateCommand(&command, report_)) return {};
+    if (!TranslateCommand(&command)) return {};
     const std::string& name = *command_names_.insert(AsciiLower(command[0])).first;
     if (uint64_t db = 0; name == "select" && ParseUint64(command.back(), &db)) {
       needs_.databases.insert(db);

@@ -11,36 +11,16 @@
 #include "ctl/held_expiry.h"
 #include "ctl/import_journal.h"
 #include "ctl/slot_routing.h"
-#include "rdb/format/codes.h"
 
 namespace kiwi::ctl {
 namespace {
-
-// Takes the arguments of XNACK: key, group, mode, IDS, count, ids, [RETRYCOUNT n] [FORCE]. As in
-// RESTORE, a released entry goes to the consumer with the empty name, and has been idle for years.
-constexpr char kXnackLua[] =
-    "local mode, last, retries, force = ARGV[2]:upper(), 4 + ARGV[4] "
-    "for i = last + 1, #ARGV do "
-    "  if ARGV[i]:upper() == 'FORCE' then force = true end "
-    "  if ARGV[i]:upper() == 'RETRYCOUNT' then retries = ARGV[i + 1] end "
-    "end "
-    "for i = 5, last do "
-    "  local entry = redis.call('XPENDING', KEYS[1], ARGV[1], ARGV[i], ARGV[i], 1)[1] "
-    "  local count = entry and entry[4] or 0 "
-    "  if mode == 'SILENT' then count = math.max(count - 1, 0) end "
-    "  if mode == 'FATAL' or count > 2^53 then count = '9223372036854775807' end "
-    "  if entry or force then "
-    "    redis.call('XCLAIM', KEYS[1], ARGV[1], '', 0, ARGV[i], 'TIME', '1000000000000', "
-    "               'RETRYCOUNT', retries or count, 'FORCE', 'JUSTID') "
-    "  end "
-    "end";
 
 // Removes the options of XADD and XTRIM that the source has dealt with:
 // - It sends "MAXLEN = 7 LIMIT 100" for what a client asked with "~", and has counted what the
 //   limit left. Only a replica accepts the two together.
 // - With IDMP, it replaces the id "*" unless the entry is a duplicate. Returns false for a duplicate.
 // - KEEPREF is the default.
-bool DropStreamOptions(Command* command, ImportReport* report) {
+bool DropStreamOptions(Command* command) {
   Command& args = *command;
   bool idempotent = false;
   for (size_t i = 2; i < args.size();) {
@@ -51,9 +31,8 @@ bool DropStreamOptions(Command* command, ImportReport* report) {
     } else if (EqualsLower(option, "limit")) {
       dropped = 2;
     } else if (EqualsLower(option, "idmp") || EqualsLower(option, "idmpauto")) {
-      dropped = EqualsLower(option, "idmp") ? 3 : 2;
+      i += EqualsLower(option, "idmp") ? 3 : 2;
       idempotent = true;
-      report->Warn(std::string(rdb::kIdempotenceDropped));
     } else if (EqualsLower(option, "maxlen") || EqualsLower(option, "minid")) {
       i += i + 1 < args.size() && (args[i + 1] == "=" || args[i + 1] == "~") ? 3 : 2;
     } else if (EqualsLower(option, "nomkstream") || EqualsLower(option, "delref") ||
@@ -117,26 +96,21 @@ void AddKeyIds(uint64_t db, commands::Args args, std::vector<uint64_t>* ids) {
 
 }  // namespace
 
-bool TranslateCommand(Command* command, ImportReport* report) {
+bool TranslateCommand(Command* command) {
   Command& args = *command;
-  if (EqualsLower(args[0], "xidmprecord")) report->Warn(std::string(rdb::kIdempotenceDropped));
-  if (EqualsLower(args[0], "xidmprecord") || EqualsLower(args[0], "xcfgset")) return false;
   if (EqualsLower(args[0], "xadd") || EqualsLower(args[0], "xtrim")) {
-    return DropStreamOptions(command, report);
+    return DropStreamOptions(command);
   }
   if (EqualsLower(args[0], "set")) {
     DropSetCondition(command);
   } else if (EqualsLower(args[0], "zadd") || EqualsLower(args[0], "zincrby")) {
     MakeScoresDecimal(command);
-  } else if (EqualsLower(args[0], "xnack")) {
-    args[0] = "1";
-    args.insert(args.begin(), {"EVAL", kXnackLua});
   }
   return !EqualsLower(args[0], "ping");
 }
 
 Status Replayer::Add(Command command, uint64_t position) {
-  if (!TranslateCommand(&command, report_)) return {};
+  if (!TranslateCommand(&command)) return {};
   if (skips_functions_ && EqualsLower(command[0], "function")) return {};
   if (protects_databases_ && ChangesWholeDatabases(command[0])) {
     return {StatusCode::kInvalidArgument,

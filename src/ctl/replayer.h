@@ -11,7 +11,7 @@ namespace kiwi::ctl {
 
 // Rewrites a command that only the source's own replicas accept into one with the same effect in
 // Kiwi. Returns false if the command concerns nothing that Kiwi stores.
-bool TranslateCommand(Command* command, ImportReport* report);
+bool TranslateCommand(Command* command);
 
 // One thread.
 class Replayer {

@@ -23,7 +23,7 @@ namespace kiwi::keyspace {
 
 // --- the meta block ---
 
-inline constexpr uint8_t kCheckpointFormatVersion = 1;
+inline constexpr uint8_t kCheckpointFormatVersion = 2;
 
 struct StoredMeta {
   struct StoredDatabase {

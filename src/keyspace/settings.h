@@ -72,6 +72,9 @@ struct KeyspaceOptions {
   // Limits of a stream's leaves, on which approximate trimming depends; 0: none.
   int64_t stream_node_max_bytes = 4096;
   int64_t stream_node_max_entries = 100;
+  // The limits that a stream gets when it first uses XADD IDMP.
+  int64_t stream_idmp_duration = 100;
+  int64_t stream_idmp_maxsize = 100;
   int64_t maxmemory = 0;  // 0: no limit
   int64_t maxmemory_policy = static_cast<int64_t>(EvictionPolicy::kNoEviction);
   int64_t maxmemory_samples = 5;
@@ -121,6 +124,8 @@ inline constexpr Setting kSettings[] = {
      std::numeric_limits<int64_t>::max()},
     {"stream-node-max-entries", &KeyspaceOptions::stream_node_max_entries, 0,
      std::numeric_limits<int64_t>::max()},
+    {"stream-idmp-duration", &KeyspaceOptions::stream_idmp_duration, 1, 86'400},
+    {"stream-idmp-maxsize", &KeyspaceOptions::stream_idmp_maxsize, 1, 10'000},
     {"maxmemory", &KeyspaceOptions::maxmemory, 0, std::numeric_limits<int64_t>::max()},
     {"maxmemory-policy", &KeyspaceOptions::maxmemory_policy, 0,
      static_cast<int64_t>(EvictionPolicy::kAllkeysLrm)},

@@ -200,7 +200,8 @@ class BlockedWait {
   // Set before the command waits for the first time.
   size_t request = kNoRequest;  // The index of the blocking request in the batch.
   int64_t deadline_ns = 0;      // Monotonic, or 0 for no timeout.
-  bool paused = false;          // The command could run, but CLIENT PAUSE holds it.
+  int64_t alarm_ns = 0;  // The deadline, or an earlier time at which to check the keys again.
+  bool paused = false;   // The command could run, but CLIENT PAUSE holds it.
 
   bool waited() const { return place_ != 0; }
   WaitEnd end() const { return end_; }

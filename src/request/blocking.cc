@@ -56,7 +56,7 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
     if (session.closed() || session.input_ended() || session.record->killed())
       end = WaitEnd::kClosed;
     if (session.record->unblocked()) end = WaitEnd::kUnblocked;
-    if (batch.wait.deadline_ns != 0 && !thread_.joinable() &&
+    if (batch.wait.alarm_ns != 0 && !thread_.joinable() &&
         !StartThread("kiwi-blocked", &thread_, [this] { Thread(); }).ok()) {
       end = WaitEnd::kTimeout;
     }
@@ -77,8 +77,8 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
           queue.version = blocking.version(*object);
         }
       }
-      if (batch.wait.deadline_ns != 0) {
-        const auto added = deadlines_.emplace(batch.wait.deadline_ns, id).first;
+      if (batch.wait.alarm_ns != 0) {
+        const auto added = deadlines_.emplace(batch.wait.alarm_ns, id).first;
         if (added == deadlines_.begin()) changed_.NotifyAll();
       }
       any_paused_ |= batch.wait.paused;
@@ -125,7 +125,7 @@ Batch* BlockedClients::Take(uint64_t client_id) {
   Batch* const batch = found->second.batch;
   const std::vector<BlockedQueue*> queues = std::move(found->second.queues);
   waiters_.erase(found);
-  deadlines_.erase({batch->wait.deadline_ns, client_id});
+  deadlines_.erase({batch->wait.alarm_ns, client_id});
   for (BlockedQueue* const queue : queues) {
     queue->clients.erase(batch->wait.place_);
     DropIfIdle(*queue);
@@ -233,7 +233,7 @@ void BlockedClients::Thread() {
       }
       if (batch == nullptr) return;
     }
-    batch->wait.end_ = WaitEnd::kTimeout;
+    if (batch->wait.alarm_ns == batch->wait.deadline_ns) batch->wait.end_ = WaitEnd::kTimeout;
     dispatcher_->Resume(*batch);
   }
 }
@@ -667,6 +667,11 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
   // A monitor sees the command before any INFO that counts its client as blocked.
   if (!ready && !batch.wait.waited()) recorder_->Show(batch, Call::Of(batch, request));
   session.SetBlocked(!ready);
+  // Also set if the command is ready, because it waits after all if its attempt finds nothing.
+  BlockedWait& wait = batch.wait;
+  const int64_t recheck_ns = DeadlineNs(blocking.recheck_ms ? blocking.recheck_ms(args, db) : 0);
+  const bool rechecks = recheck_ns != 0 && (wait.deadline_ns == 0 || recheck_ns < wait.deadline_ns);
+  wait.alarm_ns = rechecks ? recheck_ns : wait.deadline_ns;
   if (ready && found == Found::kWrongTypeFirst)
     return AnswerUnserved(batch, request, commands::kWrongType);
   if (ready) return std::nullopt;

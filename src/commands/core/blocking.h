@@ -42,6 +42,9 @@ struct Blocking {
   std::string (*queue)(Args args) = nullptr;
   // Returns the arguments to use for later attempts. If null, the arguments stay as they are.
   std::vector<std::string> (*resolve)(Args args, const keyspace::Db& db) = nullptr;
+  // For a call that can become ready by the passing of time alone: returns the milliseconds after
+  // which to check it again, or 0 for never. May be null. The caller holds the stripes.
+  int64_t (*recheck_ms)(Args args, const keyspace::Db& db) = nullptr;
   bool first_key_only = false;  // Waits only for the first key.
   bool needs_key = false;       // Fails when the key is deleted.
 };

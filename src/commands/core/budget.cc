@@ -52,6 +52,11 @@ Cost CostOfStream(const keyspace::Stream& stream) {
     cost.work += pending * kElementWork;
     cost.growth += pending * kElementGrowth;
   });
+  if (stream.producers() == nullptr) return cost;
+  stream.producers()->ForEach([&](const auto& producer) {
+    AddElement(&cost, producer.name->size());
+    producer.by_age.ForEach([&](const auto& record) { AddElement(&cost, record.name->size()); });
+  });
   return cost;
 }
 

@@ -1,8 +1,8 @@
 // Turns the changes of a write into the events of notify-keyspace-events.
 //
 // The command's row (KeyEvents) names the event that every call raises. The handler reports the
-// events that depend on its arguments. "new", "overwritten", "type_changed", "del" and "expired" follow
-// from the state of the key.
+// events that depend on its arguments. "new", "overwritten", "type_changed", "del" and "expired"
+// follow from the state of the key.
 #pragma once
 
 #include <optional>

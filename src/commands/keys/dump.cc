@@ -42,6 +42,7 @@ constexpr size_t kStreamPartBytes = 80;  // The memory of an entry or a consumer
 void MergeGroup(const keyspace::StreamGroup& from, Stream& to, FunctionRef<void(size_t)> added) {
   constexpr size_t kBatchBytes = 64 << 10;
   std::vector<std::pair<const keyspace::StreamConsumer*, std::vector<keyspace::StreamId>>> batch;
+  std::vector<keyspace::StreamId> released;
   size_t bytes = kStreamPartBytes;
   const auto flush = [&] {
     if (to.FindGroup(from.name) == nullptr) to.AddGroup(keyspace::StreamGroup(from.name));
@@ -58,8 +59,11 @@ void MergeGroup(const keyspace::StreamGroup& from, Stream& to, FunctionRef<void(
           entry.deliveries = original.deliveries;
         }
       }
+      for (const keyspace::StreamId id : released)
+        copy.Release(id).deliveries = from.pending().Find(id)->deliveries;
     });
     batch.clear();
+    released.clear();
     added(std::exchange(bytes, 0) + from.name.size());
   };
   from.consumers().ForEach([&](const auto& consumer) {
@@ -75,7 +79,29 @@ void MergeGroup(const keyspace::StreamGroup& from, Stream& to, FunctionRef<void(
     add(nullptr);
     consumer->pending.ForEach([&](const keyspace::StreamId& id) { add(&id); });
   });
+  from.released().ForEach([&](const keyspace::ReleasedEntry& entry) {
+    if (bytes >= kBatchBytes + from.name.size()) flush();
+    released.push_back(entry.id);
+    bytes += kStreamPartBytes;
+  });
   flush();
+}
+
+void MergeProducers(const keyspace::StreamProducers& from, Stream& to,
+                    FunctionRef<void(size_t)> added) {
+  const auto target = [&]() -> keyspace::StreamProducers& {
+    keyspace::StreamProducers& producers = to.ChangeProducers(from.limits);
+    producers.added = from.added;
+    producers.duplicates = from.duplicates;
+    return producers;
+  };
+  target();
+  from.ForEach([&](const keyspace::StreamProducers::Producer& producer) {
+    producer.by_age.ForEach([&](const keyspace::StreamProducers::Record& record) {
+      target().Add(*producer.name, *record.name, record.id);
+      added(kStreamPartBytes + producer.name->size() + record.name->size());
+    });
+  });
 }
 
 // Adds the entries, groups, consumers and pending entries of `from` to `to`. Calls `added` with the
@@ -88,6 +114,7 @@ bool MergeStream(const Stream& from, Stream& to, FunctionRef<void(size_t bytes)>
     added(kStreamPartBytes + leaf.block().size());
   });
   from.groups().ForEach([&](const auto& group) { MergeGroup(*group, to, added); });
+  if (from.producers() != nullptr) MergeProducers(*from.producers(), to, added);
   return ordered;
 }
 

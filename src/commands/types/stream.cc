@@ -2,6 +2,8 @@
 // consumer groups are in stream_group.cc.
 #include "keyspace/types/stream.h"
 
+#include <spdlog/fmt/fmt.h>
+
 #include <algorithm>
 #include <cstdint>
 #include <iterator>
@@ -13,6 +15,8 @@
 #include <string_view>
 #include <vector>
 
+#include "base/coding.h"
+#include "base/hash.h"
 #include "base/numbers.h"
 #include "commands/core/budget.h"
 #include "commands/core/command.h"
@@ -31,6 +35,7 @@ using keyspace::Stream;
 using keyspace::StreamGroup;
 using keyspace::StreamId;
 using keyspace::StreamOf;
+using keyspace::StreamProducers;
 using keyspace::StreamRange;
 using keyspace::StreamTrim;
 using keyspace::StreamWriter;
@@ -149,6 +154,125 @@ void ApplyRemoval(Context& ctx, const StreamRemoval& removal, StreamWriter& stre
   }
 }
 
+// --- idempotent producers: XADD IDMP, XCFGSET and XIDMPRECORD ---
+
+constexpr std::string_view kLongProducer = "ERR producer ID must not exceed 1024 bytes";
+static_assert(StreamProducers::kNameBytesMax == 1024);
+
+StreamProducers::Limits DefaultLimits(const Context& ctx) {
+  const keyspace::KeyspaceOptions& options = ctx.keyspace.options();
+  return {static_cast<uint64_t>(options.stream_idmp_duration),
+          static_cast<uint64_t>(options.stream_idmp_maxsize)};
+}
+
+// Computes the idempotent id of IDMPAUTO as Redis does. The order of the pairs does not matter.
+std::string DigestOfFields(Args fields) {
+  std::array<uint64_t, 4> combined = {};
+  std::string bytes;
+  for (size_t i = 0; i < fields.size(); i += 2) {
+    bytes = fields[i];
+    PutFixed<uint64_t>(&bytes, fields[i].size());
+    const auto [low, high] = Hash128(bytes.append(fields[i + 1]));
+    combined = {combined[0] + low, combined[1] + high, combined[2] ^ low, combined[3] ^ high};
+  }
+  bytes.clear();
+  for (const uint64_t word : combined) PutFixed(&bytes, word);
+  std::string digest;
+  for (const uint64_t word : Hash128(bytes)) PutFixed(&digest, word);
+  return digest;
+}
+
+std::optional<StreamId> FindMessage(const Context& ctx, const Stream& stream,
+                                    std::string_view producer, std::string_view message) {
+  if (stream.producers() == nullptr) return std::nullopt;
+  return stream.producers()->Find(producer, message, ShownUnixMs(ctx, ctx.now_ms()));
+}
+
+// Removes more records than one write can add, so that the expired ones shrink.
+void RemoveExpiredRecords(const Context& ctx, Stream& stream) {
+  constexpr size_t kRecordsPerWrite = 16;
+  if (stream.producers() == nullptr || stream.producers()->record_count() == 0) return;
+  stream.ChangeProducers().RemoveExpired(ShownUnixMs(ctx, ctx.now_ms()), kRecordsPerWrite);
+}
+
+void RecordMessage(const Context& ctx, Stream& stream, std::string_view producer,
+                   std::string_view message, StreamId id) {
+  StreamProducers& producers = stream.ChangeProducers(DefaultLimits(ctx));
+  producers.Add(producer, message, id);
+  ++producers.added;
+}
+
+// Returns null after replying with an error.
+const Stream* FindExistingStream(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kStream, &object)) return nullptr;
+  if (object == nullptr) ctx.reply.Error(kNoSuchKey);
+  return object == nullptr ? nullptr : &StreamOf(*object);
+}
+
+void Xcfgset(Context& ctx) {
+  using Limits = StreamProducers::Limits;
+  const Stream* const old = FindExistingStream(ctx);
+  if (old == nullptr) return;
+  ArgParser parser(ctx.args, 2);
+  parser.Require(!parser.done(), "ERR At least one parameter must be specified");
+  const auto next_limit = [&](std::optional<uint64_t> earlier, std::string_view name, uint64_t max,
+                              std::string_view unit) {
+    if (earlier) parser.Fail(fmt::format("ERR {} specified multiple times", name));
+    const auto value = static_cast<uint64_t>(parser.Int());
+    if (value < 1 || value > max) {
+      parser.Fail(fmt::format("ERR {} must be between 1 and {} {}", name, max, unit));
+    }
+    return value;
+  };
+  std::optional<uint64_t> duration_s;
+  std::optional<uint64_t> records;
+  while (parser.More()) {
+    if (parser.Eat("idmp-duration", 1)) {
+      duration_s = next_limit(duration_s, "IDMP-DURATION", Limits::kDurationMax, "seconds");
+    } else if (parser.Eat("idmp-maxsize", 1)) {
+      records = next_limit(records, "IDMP-MAXSIZE", Limits::kRecordsMax, "entries");
+    } else {
+      parser.Reject();
+    }
+  }
+  if (!parser.Check(ctx)) return;
+  const Limits before = old->producers() != nullptr ? old->producers()->limits : DefaultLimits(ctx);
+  const Limits limits = {duration_s.value_or(before.duration_s), records.value_or(before.records)};
+  if (limits != before) {
+    const StreamWriter stream(ctx.db, ctx.args[1], StreamWriter::Of::kGroups);
+    stream->ChangeProducers().Clear();
+    stream->ChangeProducers().limits = limits;
+  }
+  ctx.reply.Ok();
+}
+
+// Redis writes this command into a rewritten AOF for each record.
+void Xidmprecord(Context& ctx) {
+  ArgParser parser(ctx.args, 2);
+  const std::string_view producer = parser.Next();
+  const std::string_view message = parser.Next();
+  const StreamId id = NextStreamId(parser);
+  parser.Require(!producer.empty(), "ERR producer ID must be non-empty");
+  parser.Require(producer.size() <= StreamProducers::kNameBytesMax, kLongProducer);
+  parser.Require(!message.empty(), "ERR idempotent ID must be non-empty");
+  const Stream* const old = parser.Check(ctx) ? FindExistingStream(ctx) : nullptr;
+  if (old == nullptr) return;
+  if (keyspace::StreamLookup(*old).Find(id) == nullptr) {
+    return ctx.reply.Error("ERR No such message in stream");
+  }
+  const std::optional<StreamId> known = FindMessage(ctx, *old, producer, message);
+  if (known && known != id) {
+    return ctx.reply.Error("ERR IID already exists for this producer with a different stream ID");
+  }
+  if (!known) {
+    const StreamWriter stream(ctx.db, ctx.args[1], StreamWriter::Of::kGroups);
+    RemoveExpiredRecords(ctx, *stream);
+    RecordMessage(ctx, *stream, producer, message, id);
+  }
+  ctx.reply.Ok();
+}
+
 // --- XADD and XTRIM ---
 
 struct AddArgs {
@@ -159,6 +283,8 @@ struct AddArgs {
   StreamTrim trim;
   std::optional<ReferencePolicy> policy;
   std::optional<int64_t> limit;  // LIMIT
+  std::string_view producer;     // Empty without IDMP or IDMPAUTO.
+  std::string_view message;      // Empty with IDMPAUTO.
 
   bool trims() const { return trim.by != StreamTrim::By::kNothing; }
   // Returns true if the trim must look at the consumer groups.
@@ -200,18 +326,38 @@ void CheckLimit(ArgParser& parser, const AddArgs& options) {
                  "ERR syntax error, LIMIT cannot be used without the special ~ option");
 }
 
+bool EatProducerOption(ArgParser& parser, AddArgs* options) {
+  const bool automatic = parser.Eat("idmpauto", 1);
+  if (!automatic && !parser.Eat("idmp", 2)) return false;
+  parser.Require(options->producer.empty(),
+                 "ERR syntax error, IDMP/IDMPAUTO specified multiple times");
+  options->producer = parser.Next();
+  parser.Require(!options->producer.empty(),
+                 automatic ? "ERR syntax error, IDMPAUTO requires a non-empty producer ID"
+                           : "ERR syntax error, IDMP requires a non-empty producer ID");
+  parser.Require(options->producer.size() <= StreamProducers::kNameBytesMax, kLongProducer);
+  if (automatic) return true;
+  options->message = parser.Next();
+  parser.Require(!options->message.empty(),
+                 "ERR syntax error, IDMP requires a non-empty idempotent ID");
+  return true;
+}
+
 // Parses the arguments of XADD up to and including the id.
 AddArgs ParseXadd(ArgParser& parser) {
   AddArgs options;
   while (parser.More() && !parser.Eat("*")) {
     if (parser.Eat("nomkstream")) {
       options.make_stream = false;
-    } else if (!EatTrimOption(parser, &options)) {
+    } else if (!EatTrimOption(parser, &options) && !EatProducerOption(parser, &options)) {
       options.any_id = false;
       options.id = NextStreamId(parser, {.any_seq = &options.any_seq});
       break;
     }
   }
+  // A whole id is allowed, because Redis replicates a new message in that form.
+  parser.Require(options.producer.empty() || !options.any_seq,
+                 "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs");
   CheckLimit(parser, options);
   return options;
 }
@@ -279,6 +425,8 @@ bool XaddIgnoresGroups(Args args) {
 // the effect names the exact length that remains.
 void AddEntry(Context& ctx, const AddArgs& options, StreamId id, Args fields) {
   StreamWriter stream(ctx.db, ctx.args[1]);
+  RemoveExpiredRecords(ctx, *stream);
+  if (!options.producer.empty()) RecordMessage(ctx, *stream, options.producer, options.message, id);
   stream->Add(id, fields, stream.options());
   const uint64_t untrimmed = stream->size();
   StreamRemoval removal;
@@ -300,9 +448,19 @@ void AddEntry(Context& ctx, const AddArgs& options, StreamId id, Args fields) {
   ReportEvents(ctx, {'t', "xadd"}, {'t', stream->size() < untrimmed ? "xtrim" : ""});
 }
 
+// Replies with the id of the original entry, if the call repeats a message of its producer.
+bool AnswersDuplicate(Context& ctx, const Stream& stream, const AddArgs& options) {
+  if (options.producer.empty() || !options.any_id) return false;
+  const std::optional<StreamId> id = FindMessage(ctx, stream, options.producer, options.message);
+  if (!id) return false;
+  ++StreamWriter(ctx.db, ctx.args[1], StreamWriter::Of::kGroups)->ChangeProducers().duplicates;
+  ReplyStreamId(ctx.reply, *id);
+  return true;
+}
+
 void Xadd(Context& ctx) {
   ArgParser parser(ctx.args, 2);
-  const AddArgs options = ParseXadd(parser);
+  AddArgs options = ParseXadd(parser);
   if (!parser.Check(ctx) || !AffordsTrim(ctx, options)) return;
   const Args fields = parser.rest();
   if (fields.empty() || fields.size() % 2 != 0) return ReplyArityError(ctx, "xadd");
@@ -312,6 +470,12 @@ void Xadd(Context& ctx) {
   const Object* object = nullptr;
   if (!FindOfType(ctx, ctx.args[1], Type::kStream, &object)) return;
   if (object == nullptr && !options.make_stream) return ctx.reply.Null();
+  std::string digest;
+  if (!options.producer.empty() && options.message.empty()) {
+    digest = DigestOfFields(fields);
+    options.message = digest;
+  }
+  if (object != nullptr && AnswersDuplicate(ctx, StreamOf(*object), options)) return;
   const StreamId last = object == nullptr ? StreamId() : StreamOf(*object).last_id;
   if (last == StreamId::Max()) {
     return ctx.reply.Error(
@@ -576,8 +740,8 @@ constexpr std::string_view kXrangeCost = "O(log(N)+M) where M is the number of e
 
 constexpr CommandSpec kStreamCommands[] = {
     Spec("xadd", Xadd, -5, kWrite | kDenyOom | kFast, {.keys = {1, 1, 1}, .key_specs = kXaddKeys},
-         {"key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [(MAXLEN | MINID) [= | ~] threshold [LIMIT "
-          "count]] (* | id) (field value)...",
+         {"key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO producer | IDMP producer message] "
+          "[(MAXLEN | MINID) [= | ~] threshold [LIMIT count]] (* | id) (field value)...",
           "5.0.0", "O(1), and O(N) for N entries that trimming removes",
           "Adds an entry at the end of a stream."},
          {.tips = kAnyReply,
@@ -605,6 +769,16 @@ constexpr CommandSpec kStreamCommands[] = {
          {"key last-id [ENTRIESADDED count] [MAXDELETEDID id]", "5.0.0", "O(1)",
           "Sets the last id of a stream."},
          {.events = {'t', "xsetid"}, .cost = NoCost}),
+    // Replicas may be older than Redis 8.6, so the next two commands note no effects.
+    Spec("xcfgset", Xcfgset, -2, kWrite | kFast, kUpdatesKey,
+         {"key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]", "8.6.0",
+          "O(N) where N is the number of remembered messages",
+          "Sets how long and for how many messages XADD IDMP recognises duplicates."},
+         {.fast_args_max = 0, .events = {'t'}, .effect = effects::AsNoted}),
+    Spec("xidmprecord", Xidmprecord, 5, kWrite | kDenyOom | kFast, kUpdatesKey,
+         {"key producer message id", "8.6.2", "O(log(N))",
+          "Records an existing entry as a message of a producer."},
+         {.events = {'t'}, .effect = effects::AsNoted}),
 };
 
 constexpr CommandSpec kStreamRemovalCommands[] = {

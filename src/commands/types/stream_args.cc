@@ -107,8 +107,8 @@ std::string StreamIdText(StreamId id) {
   return std::to_string(id.ms) + "-" + std::to_string(id.seq);
 }
 
-void ReplyStreamEntry(ReplyWriter& reply, const StreamEntry& entry) {
-  reply.Array(2);
+void ReplyStreamEntry(ReplyWriter& reply, const StreamEntry& entry, size_t extra) {
+  reply.Array(2 + extra);
   ReplyStreamId(reply, entry.id);
   reply.Array(2 * entry.field_count);
   entry.ForEach([&](std::string_view field, std::string_view value) {

@@ -36,8 +36,10 @@ bool StreamStartArg(Context& ctx, std::string_view from, keyspace::StreamId* sta
 
 void ReplyStreamId(protocol::ReplyWriter& reply, keyspace::StreamId id);
 std::string StreamIdText(keyspace::StreamId id);
-// Replies with the id and an array of the entry's fields and values.
-void ReplyStreamEntry(protocol::ReplyWriter& reply, const keyspace::StreamEntry& entry);
+// Replies with the id and an array of the entry's fields and values. The caller writes `extra`
+// further elements.
+void ReplyStreamEntry(protocol::ReplyWriter& reply, const keyspace::StreamEntry& entry,
+                      size_t extra = 0);
 // Replies with an array of entries, deferring a large one. On false the handler must return, and
 // the read runs again on a worker.
 [[nodiscard]] bool ReplyStreamRange(Context& ctx, const keyspace::StreamEntries& entries,
@@ -65,6 +67,12 @@ void NoteGroupPosition(const Context& ctx, std::string_view key,
 // Tells Redis replicas that the consumer exists, and that these entries are now pending for it.
 void NotePending(const Context& ctx, std::string_view key, const keyspace::StreamGroup& group,
                  const SeenConsumer& seen, std::span<const keyspace::StreamId> ids);
+
+// XNACK FATAL sets this delivery count, which later deliveries leave unchanged.
+inline constexpr uint64_t kDeliveriesMax = INT64_MAX;
+inline void CountDelivery(keyspace::PendingEntry& entry) {
+  if (entry.deliveries != kDeliveriesMax) ++entry.deliveries;
+}
 
 // Converts a time of the replicated clock to Unix time.
 inline int64_t ShownUnixMs(const Context& ctx, int64_t at_ms) {

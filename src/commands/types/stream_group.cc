@@ -182,6 +182,77 @@ void Xack(Context& ctx) {
   ctx.reply.Integer(removed);
 }
 
+// --- XNACK ---
+
+// Says what a release does to the delivery count.
+enum class NackMode : uint8_t { kSilent, kFail, kFatal };
+
+struct NackArgs {
+  NackMode mode = NackMode::kFail;
+  std::vector<StreamId> ids;
+  std::optional<uint64_t> deliveries;  // RETRYCOUNT
+  bool force = false;                  // Also releases entries that are not pending.
+};
+
+NackArgs ParseNack(ArgParser& parser) {
+  static constexpr Keyword<NackMode> kModes[] = {
+      {"silent", NackMode::kSilent}, {"fail", NackMode::kFail}, {"fatal", NackMode::kFatal}};
+  NackArgs nack;
+  nack.mode = parser.Choose(kModes, "ERR mode must be SILENT, FAIL, or FATAL");
+  Args ids;
+  while (parser.More()) {
+    if (parser.Eat("ids", 1)) {
+      const int64_t count = parser.IntAtLeast(1, "ERR numids must be a positive integer");
+      ids = parser.Take(static_cast<uint64_t>(count), "ERR number of IDs doesn't match numids");
+    } else if (parser.Eat("retrycount", 1)) {
+      const int64_t count = parser.Int();
+      parser.Require(count >= 0, "ERR Invalid RETRYCOUNT value, must be >= 0");
+      nack.deliveries = static_cast<uint64_t>(count);
+    } else if (!parser.EatFlag("force", &nack.force)) {
+      parser.Reject("ERR Unrecognized XNACK option '" + std::string(UpToNul(parser.Peek())) + "'");
+    }
+  }
+  parser.Require(!ids.empty(), "ERR syntax error, expected IDS keyword");
+  for (const std::string_view text : ids) {
+    parser.Require(ParseStreamId(text, &nack.ids.emplace_back()), kInvalidStreamId);
+  }
+  return nack;
+}
+
+uint64_t DeliveriesAfter(const NackArgs& nack, uint64_t before) {
+  if (nack.deliveries) return *nack.deliveries;
+  if (nack.mode == NackMode::kFatal) return kDeliveriesMax;
+  return nack.mode == NackMode::kSilent && before > 0 ? before - 1 : before;
+}
+
+void Xnack(Context& ctx) {
+  const Stream* found = nullptr;
+  const StreamGroup* found_group = nullptr;
+  if (!FindStreamGroup(ctx, ctx.args[1], ctx.args[2], &found, &found_group)) return;
+  ArgParser parser(ctx.args, 3);
+  NackArgs nack = ParseNack(parser);
+  if (!parser.Check(ctx)) return;
+  std::erase_if(nack.ids, [&](StreamId id) {
+    return found_group->pending().Find(id) == nullptr &&
+           (!nack.force || StreamLookup(*found).Find(id) == nullptr);
+  });
+  ctx.reply.Integer(static_cast<int64_t>(nack.ids.size()));
+  if (nack.ids.empty()) return;
+  const StreamWriter stream(ctx.db, ctx.args[1], kGroups);
+  stream->ChangeGroup(ctx.args[2], [&](StreamGroup& group) {
+    for (const StreamId id : nack.ids) {
+      Spend(ctx.budget, CostOfPending({}, group.pending().Find(id) == nullptr));
+      PendingEntry& entry = group.Release(id);
+      entry.deliveries = DeliveriesAfter(nack, entry.deliveries);
+      // A replica may lack XNACK, so there the consumer with the empty name gets the entry. For a
+      // deleted entry, XCLAIM would acknowledge it instead.
+      if (!WantsEffects(ctx) || StreamLookup(*stream).Find(id) == nullptr) continue;
+      NoteEffect(ctx, "xclaim", ctx.args[1], group.name, "", "0", StreamIdText(id), "TIME", "0",
+                 "RETRYCOUNT", std::to_string(entry.deliveries), "FORCE", "JUSTID");
+    }
+  });
+}
+
 // --- XCLAIM and XAUTOCLAIM ---
 
 struct ClaimArgs {
@@ -224,6 +295,10 @@ bool ParseClaim(Context& ctx, ClaimArgs* claim) {
   return parser.Check(ctx);
 }
 
+bool IsIdleFor(const PendingEntry& entry, int64_t min_idle_ms, int64_t now_ms) {
+  return entry.released() || now_ms - entry.delivered_ms >= min_idle_ms;
+}
+
 // Assigns an entry to the claiming consumer.
 void Claim(Context& ctx, const ClaimArgs& claim, StreamId id, StreamGroup& group,
            StreamConsumer& consumer) {
@@ -236,7 +311,7 @@ void Claim(Context& ctx, const ClaimArgs& claim, StreamId id, StreamGroup& group
   if (claim.deliveries >= 0) {
     entry.deliveries = static_cast<uint64_t>(claim.deliveries);
   } else if (!claim.only_ids) {
-    ++entry.deliveries;
+    CountDelivery(entry);
   }
 }
 
@@ -287,7 +362,7 @@ void Xclaim(Context& ctx) {
       }
       const PendingEntry* const entry = group.pending().Find(id);
       if (entry == nullptr && !claim.force) continue;
-      if (entry != nullptr && ctx.now_ms() - entry->delivered_ms < claim.min_idle_ms) continue;
+      if (entry != nullptr && !IsIdleFor(*entry, claim.min_idle_ms, ctx.now_ms())) continue;
       Claim(ctx, claim, id, group, seen.consumer);
       claimed.push_back(id);
     }
@@ -338,7 +413,7 @@ void Xautoclaim(Context& ctx) {
         group.RemovePending(id);
         gone.push_back(id);
         --count;
-      } else if (ctx.now_ms() - entry->delivered_ms >= claim.min_idle_ms) {
+      } else if (IsIdleFor(*entry, claim.min_idle_ms, ctx.now_ms())) {
         Claim(ctx, claim, id, group, seen.consumer);
         claimed.push_back(id);
         --count;
@@ -406,7 +481,7 @@ void ReplyPending(Context& ctx, const StreamGroup& group, const PendingArgs& arg
   const auto take = [&](const PendingEntry& entry) {
     if (found.size() >= args.range.limit || entry.id > args.range.to) return false;
     Spend(ctx.budget, {.work = kElementWork / 10});
-    if (ctx.display_ms() - entry.delivered_ms >= args.min_idle_ms) found.push_back(&entry);
+    if (IsIdleFor(entry, args.min_idle_ms, ctx.display_ms())) found.push_back(&entry);
     return true;
   };
   if (args.has_consumer) {
@@ -422,7 +497,7 @@ void ReplyPending(Context& ctx, const StreamGroup& group, const PendingArgs& arg
     ctx.reply.Array(4);
     ReplyStreamId(ctx.reply, entry->id);
     ctx.reply.Bulk(*entry->consumer);
-    ctx.reply.Integer(ShownIdleMs(ctx, entry->delivered_ms));
+    ctx.reply.Integer(entry->released() ? -1 : ShownIdleMs(ctx, entry->delivered_ms));
     ctx.reply.Integer(static_cast<int64_t>(entry->deliveries));
   }
 }
@@ -511,11 +586,14 @@ void InfoGroups(Context& ctx) {
 // and for each consumer.
 void ReplyWholeGroup(Context& ctx, const Stream& stream, const StreamGroup& group, uint64_t limit) {
   ReplyWriter& reply = ctx.reply;
-  reply.Map(7);
+  const bool has_released = !group.released().empty();
+  reply.Map(has_released ? 8 : 7);
   ReplyName(reply, group.name);
   ReplyId(reply, "last-delivered-id", group.last_id);
   ReplyProgress(reply, stream, group);
   ReplyNumber(reply, "pel-count", static_cast<int64_t>(group.pending().size()));
+  if (has_released)
+    ReplyNumber(reply, "nacked-count", static_cast<int64_t>(group.released().size()));
   reply.Bulk("pending");
   uint64_t left = std::min<uint64_t>(limit, group.pending().size());
   reply.Array(left);
@@ -524,7 +602,7 @@ void ReplyWholeGroup(Context& ctx, const Stream& stream, const StreamGroup& grou
     reply.Array(4);
     ReplyStreamId(reply, entry.id);
     reply.Bulk(*entry.consumer);
-    reply.Integer(ShownUnixMs(ctx, entry.delivered_ms));
+    reply.Integer(entry.released() ? 0 : ShownUnixMs(ctx, entry.delivered_ms));
     reply.Integer(static_cast<int64_t>(entry.deliveries));
     return true;
   });
@@ -572,6 +650,18 @@ bool ParseFull(Context& ctx, bool* full, uint64_t* limit) {
   return parser.Check(ctx);
 }
 
+constexpr size_t kProducerFields = 6;
+
+void ReplyProducers(ReplyWriter& reply, const keyspace::StreamProducers& producers) {
+  ReplyNumber(reply, "idmp-duration", static_cast<int64_t>(producers.limits.duration_s));
+  ReplyNumber(reply, "idmp-maxsize", static_cast<int64_t>(producers.limits.records));
+  ReplyNumber(reply, "pids-tracked", static_cast<int64_t>(producers.producer_count()));
+  ReplyNumber(reply, "iids-tracked", static_cast<int64_t>(producers.record_count()));
+  ReplyNumber(reply, "iids-added", static_cast<int64_t>(producers.added));
+  ReplyNumber(reply, "iids-duplicates", static_cast<int64_t>(producers.duplicates));
+}
+
+// Shows the fields of Redis 8 only for a stream that uses its features. Other streams get Valkey's reply.
 void InfoStream(Context& ctx) {
   const Stream* found = nullptr;
   if (!FindStreamToDescribe(ctx, &found)) return;
@@ -580,7 +670,8 @@ void InfoStream(Context& ctx) {
   if (!ParseFull(ctx, &full, &limit)) return;
   const Stream& stream = *found;
   const auto leaves = static_cast<int64_t>(stream.leaf_count());
-  ctx.reply.Map(full ? 9 : 10);
+  const bool has_producers = stream.producers() != nullptr && stream.producers()->in_use();
+  ctx.reply.Map((full ? 9 : 10) + (has_producers ? kProducerFields : 0));
   ReplyNumber(ctx.reply, "length", static_cast<int64_t>(stream.size()));
   // Kiwi has no radix tree. It reports its leaves, and about as many nodes as Redis would need for
   // them.
@@ -590,6 +681,7 @@ void InfoStream(Context& ctx) {
   ReplyId(ctx.reply, "max-deleted-entry-id", stream.max_deleted_id);
   ReplyNumber(ctx.reply, "entries-added", static_cast<int64_t>(stream.entries_added));
   ReplyId(ctx.reply, "recorded-first-entry-id", stream.first_entry());
+  if (has_producers) ReplyProducers(ctx.reply, *stream.producers());
   if (!full) {
     ReplyNumber(ctx.reply, "groups", static_cast<int64_t>(stream.groups().size()));
     ReplyEdge(ctx.reply, "first-entry", stream, /*last=*/false);
@@ -654,6 +746,11 @@ constexpr CommandSpec kStreamGroupCommands[] = {
         "xack", Xack, -4, kWrite | kFast, kUpdatesKey,
         {"key group id...", "5.0.0", "O(log(N)) for each id", "Notes that entries were processed."},
         {.no_op = {AcknowledgesNothing}, .cost = NoCost}),
+    Spec("xnack", Xnack, -7, kWrite | kFast, kUpdatesKey,
+         {"key group (SILENT | FAIL | FATAL) IDS numids id... [RETRYCOUNT count] [FORCE]", "8.8.0",
+          "O(log(N)) for each id",
+          "Releases pending entries, so that any consumer can claim them at once."},
+         {.events = {'t'}, .effect = effects::AsNoted, .cost = NoCost}),
     Spec("xclaim", Xclaim, -6, kWrite | kFast, kUpdatesKey,
          {"key group consumer min-idle-time id... [IDLE milliseconds] [TIME "
           "unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]",

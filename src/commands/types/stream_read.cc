@@ -1,4 +1,8 @@
 // XREAD and XREADGROUP. The handlers never wait (core/blocking.h).
+//
+// XREADGROUP CLAIM first takes over released and idle entries, and then reads new ones. It finds
+// the idle ones by a pass over the group's pending entries. An index by delivery time would make
+// that cheaper, but every XREADGROUP and XACK would have to maintain it.
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
@@ -17,6 +21,7 @@ namespace kiwi::commands {
 
 using keyspace::Db;
 using keyspace::Object;
+using keyspace::PendingEntry;
 using keyspace::Stream;
 using keyspace::StreamConsumer;
 using keyspace::StreamEntry;
@@ -38,6 +43,7 @@ struct ReadArgs {
   std::string_view group = {};
   std::string_view consumer = {};
   std::optional<int64_t> block_ms = {};
+  std::optional<int64_t> claim_idle_ms = {};  // CLAIM
   uint64_t limit = UINT64_MAX;
   bool acknowledged = false;  // NOACK: delivered entries do not become pending.
   size_t keys_at = 0;
@@ -89,6 +95,9 @@ ReadArgs ParseRead(Args args, bool grouped) {
     } else if (eat_group_option("group", "GROUP", 2)) {
       read.group = parser.Next();
       read.consumer = parser.Next();
+    } else if (eat_group_option("claim", "CLAIM", 1)) {
+      read.claim_idle_ms = parser.Int("ERR min-idle-time is not an integer or out of range");
+      parser.Require(read.claim_idle_ms >= 0, "ERR min-idle-time must be a positive integer");
     } else if (eat_group_option("noack", "NOACK", 0)) {
       read.acknowledged = true;
     } else {
@@ -111,7 +120,8 @@ bool FindStreamKeys(Args args, std::vector<int>* positions) {
 
 template <bool kGrouped>
 bool AsksForFewEntries(Args args) {
-  return ParseRead(args, kGrouped).limit <= kShortCount;
+  const ReadArgs read = ParseRead(args, kGrouped);
+  return read.limit <= kShortCount && !read.claim_idle_ms;
 }
 
 template <bool kGrouped>
@@ -160,17 +170,54 @@ std::string ResolveId(const ReadArgs& read, size_t i, const Object* object, Stre
   return ParseStreamId(read.ids[i], id) ? std::string() : std::string(kInvalidStreamId);
 }
 
+// Like Redis, counts a released entry as idle since the Unix epoch.
+int64_t IdleMs(const Db& db, const PendingEntry& entry) {
+  if (entry.released()) return db.access().ToUnixMs(db.display_ms());
+  return std::max<int64_t>(db.display_ms() - entry.delivered_ms, 0);
+}
+
+// Visits the entries that CLAIM may take until `visit` returns false: the released ones in their
+// turn, and then the idle ones by id. Skips entries that were deleted from the stream.
+void VisitClaimable(const ReadArgs& read, const Db& db, const Stream& stream,
+                    FunctionRef<bool(const PendingEntry&)> visit) {
+  if (!read.claim_idle_ms) return;
+  const StreamGroup& group = *stream.FindGroup(read.group);
+  StreamLookup entries(stream);
+  bool more = true;
+  const auto offer = [&](const PendingEntry& entry) {
+    if (IdleMs(db, entry) >= *read.claim_idle_ms && entries.Find(entry.id) != nullptr)
+      more = visit(entry);
+    return more;
+  };
+  group.released().VisitFrom(0, [&](const keyspace::ReleasedEntry& entry) {
+    return offer(*group.pending().Find(entry.id));
+  });
+  group.pending().VisitFrom(StreamId(), [&](const PendingEntry& entry) {
+    return more && (entry.released() || offer(entry));
+  });
+}
+
+bool HasUndelivered(const Stream& stream, const StreamGroup& group) {
+  return stream.size() > 0 && stream.last_entry() > group.last_id;
+}
+
 // Returns true if the reply has an element for this stream.
-bool HasEntries(const ReadArgs& read, const Stream& stream, StreamId after) {
+bool HasEntries(const ReadArgs& read, const Db& db, const Stream& stream, StreamId after) {
   if (!read.grouped) return stream.size() > 0 && stream.last_entry() > after;
   if (after != kUndelivered) return true;  // The consumer's history, even if it is empty.
-  return stream.size() > 0 && stream.last_entry() > stream.FindGroup(read.group)->last_id;
+  if (HasUndelivered(stream, *stream.FindGroup(read.group))) return true;
+  bool claimable = false;
+  VisitClaimable(read, db, stream, [&](const PendingEntry&) {
+    claimable = true;
+    return false;
+  });
+  return claimable;
 }
 
 // Returns true if the call must run: to return entries, to create its consumer, or to note that the
 // consumer is alive.
 bool HasWork(const ReadArgs& read, const Db& db, const Stream& stream, StreamId after) {
-  if (HasEntries(read, stream, after)) return true;
+  if (HasEntries(read, db, stream, after)) return true;
   if (!read.grouped) return false;
   const StreamConsumer* const consumer = stream.FindGroup(read.group)->FindConsumer(read.consumer);
   return consumer == nullptr || consumer->seen_ms <= db.display_ms() - kSeenPrecisionMs;
@@ -189,20 +236,55 @@ bool IsReady(Args args, const Db& db) {
   return false;
 }
 
+// An entry that CLAIM has taken, with the figures from before that delivery.
+struct ClaimedEntry {
+  StreamId id;
+  int64_t idle_ms = 0;
+  uint64_t deliveries = 0;
+};
+
 // The reply for one stream.
 struct StreamResult {
   bool any = false;
-  StreamRange range;
-  std::optional<std::vector<StreamId>> history;  // Pending entries, in place of the range.
+  std::vector<ClaimedEntry> claimed = {};  // Precede the range.
+  StreamRange range = {.limit = 0};
+  std::optional<std::vector<StreamId>> history = {};  // Pending entries, in place of the range.
 };
 
 // --- XREADGROUP ---
 
-// Delivers the next entries that no consumer of the group has received yet.
+// Takes the released entries, and then those that have been idle the longest.
+std::vector<ClaimedEntry> ClaimIdle(Context& ctx, const ReadArgs& read, size_t i,
+                                    const Stream& stream, StreamGroup& group,
+                                    const SeenConsumer& seen) {
+  Spend(ctx.budget, {.work = static_cast<int64_t>(group.pending().size()) * kElementWork / 10});
+  std::vector<ClaimedEntry> claimed;
+  size_t released = 0;
+  VisitClaimable(read, ctx.db, stream, [&](const PendingEntry& entry) {
+    claimed.push_back({entry.id, IdleMs(ctx.db, entry), entry.deliveries});
+    released += entry.released() ? 1 : 0;
+    return released < read.limit;
+  });
+  std::ranges::stable_sort(std::span(claimed).subspan(released), std::greater(),
+                           &ClaimedEntry::idle_ms);
+  claimed.resize(std::min<uint64_t>(claimed.size(), read.limit));
+  std::vector<StreamId> ids;
+  for (const ClaimedEntry& entry : claimed) {
+    Spend(ctx.budget, CostOfPending(read.consumer, /*is_new=*/false));
+    PendingEntry& pending = group.Assign(entry.id, seen.consumer);
+    pending.delivered_ms = seen.consumer.active_ms = ctx.now_ms();
+    CountDelivery(pending);
+    ids.push_back(entry.id);
+  }
+  if (!ids.empty()) NotePending(ctx, read.keys[i], group, seen, ids);
+  return claimed;
+}
+
+// Delivers up to `limit` entries that no consumer of the group has received yet.
 StreamRange Deliver(Context& ctx, const ReadArgs& read, size_t i, const Stream& stream,
-                    StreamGroup& group, const SeenConsumer& seen) {
+                    StreamGroup& group, const SeenConsumer& seen, uint64_t limit) {
   StreamConsumer& consumer = seen.consumer;
-  StreamRange range{.from = group.last_id, .limit = read.limit};
+  StreamRange range{.from = group.last_id, .limit = limit};
   range.from.Increment();
   std::vector<StreamId> delivered;
   stream.ForEach(range, [&](const StreamEntry& entry) {
@@ -211,7 +293,7 @@ StreamRange Deliver(Context& ctx, const ReadArgs& read, size_t i, const Stream& 
     if (read.acknowledged) return;
     consumer.active_ms = ctx.now_ms();
     if (WantsEffects(ctx)) delivered.push_back(entry.id);
-    keyspace::PendingEntry& pending = group.Assign(entry.id, consumer);
+    PendingEntry& pending = group.Assign(entry.id, consumer);
     pending.delivered_ms = ctx.now_ms();
     pending.deliveries = 1;
   });
@@ -237,9 +319,9 @@ std::vector<StreamId> DeliverAgain(Context& ctx, const ReadArgs& read, size_t i,
   for (const StreamId id : ids) {
     if (entries.Find(id) == nullptr) continue;
     delivered.push_back(id);
-    keyspace::PendingEntry& pending = *group.ChangePending(id);
+    PendingEntry& pending = *group.ChangePending(id);
     pending.delivered_ms = ctx.now_ms();
-    ++pending.deliveries;
+    CountDelivery(pending);
   }
   NotePending(ctx, read.keys[i], group, seen, delivered);
   return ids;
@@ -248,14 +330,17 @@ std::vector<StreamId> DeliverAgain(Context& ctx, const ReadArgs& read, size_t i,
 StreamResult ReadGroup(Context& ctx, const ReadArgs& read, size_t i, StreamId after) {
   const Stream& before = StreamOf(*ctx.db.FindNoTouch(read.keys[i]));
   if (!HasWork(read, ctx.db, before, after)) return {};
-  StreamResult found{.any = HasEntries(read, before, after), .range = {}, .history = {}};
+  StreamResult found{.any = HasEntries(read, ctx.db, before, after)};
   StreamWriter stream(ctx.db, read.keys[i], StreamWriter::Of::kGroups);
   stream->ChangeGroup(read.group, [&](StreamGroup& group) {
     const SeenConsumer seen = SeeConsumer(ctx, group, read.consumer);
     if (!found.any) {
       NotePending(ctx, read.keys[i], group, seen, {});
     } else if (after == kUndelivered) {
-      found.range = Deliver(ctx, read, i, *stream, group, seen);
+      if (read.claim_idle_ms) found.claimed = ClaimIdle(ctx, read, i, *stream, group, seen);
+      const uint64_t left = read.limit - found.claimed.size();
+      if (left == 0 || !HasUndelivered(*stream, group)) return;
+      found.range = Deliver(ctx, read, i, *stream, group, seen, left);
     } else {
       found.history = DeliverAgain(ctx, read, i, *stream, after, group, seen);
     }
@@ -277,14 +362,27 @@ void ReplyHistory(Context& ctx, const Stream& stream, const std::vector<StreamId
   }
 }
 
+// With CLAIM, each entry also has its idle time and its earlier deliveries, which are 0 if it is new.
+void ReplyWithClaimed(Context& ctx, const Stream& stream, const StreamResult& found) {
+  const auto reply = [&](const StreamEntry& entry, const ClaimedEntry& before) {
+    ReplyStreamEntry(ctx.reply, entry, 2);
+    ctx.reply.Integer(before.idle_ms);
+    ctx.reply.Integer(static_cast<int64_t>(before.deliveries));
+  };
+  ctx.reply.Array(found.claimed.size() + stream.Count(found.range));
+  StreamLookup entries(stream);
+  for (const ClaimedEntry& claimed : found.claimed) reply(*entries.Find(claimed.id), claimed);
+  stream.ForEach(found.range, [&](const StreamEntry& entry) { reply(entry, {}); });
+}
+
 // --- both ---
 
 StreamResult ReadStream(Context& ctx, const ReadArgs& read, size_t i, StreamId after) {
   const Object* const object = ctx.db.FindNoTouch(read.keys[i]);
-  if (object == nullptr || !HasEntries(read, StreamOf(*object), after)) return {};
+  if (object == nullptr || !HasEntries(read, ctx.db, StreamOf(*object), after)) return {};
   StreamRange range{.from = after, .limit = read.limit};
   range.from.Increment();
-  return {.any = true, .range = range, .history = {}};
+  return {.any = true, .range = range};
 }
 
 // Finds the id after which each stream is read. Returns false after replying with an error.
@@ -333,6 +431,8 @@ void Read(Context& ctx) {
     const Stream& stream = StreamOf(*ctx.db.FindNoTouch(read.keys[i]));
     if (found[i].history) {
       ReplyHistory(ctx, stream, *found[i].history);
+    } else if (read.claim_idle_ms) {
+      ReplyWithClaimed(ctx, stream, found[i]);
     } else if (!ReplyStreamRange(ctx, stream, found[i].range)) {
       return;
     }
@@ -344,11 +444,44 @@ void Read(Context& ctx) {
 size_t AllReaders(const Object& /*stream*/, std::string_view /*queue*/) {
   return Blocking::kAllClients;
 }
-// A new entry serves one client of each group. The next client gets what that one leaves.
-size_t GroupReaders(const Object& stream, std::string_view queue) {
-  const StreamGroup* const group = StreamOf(stream).FindGroup(queue);
+
+// Each group has two queues, because only clients with CLAIM can take a released entry. The name of
+// a queue is one of these bytes, followed by the group's name.
+constexpr char kClaimingQueue = 'c';
+constexpr char kPlainQueue = 'p';
+
+std::string QueueOfGroup(Args args) {
+  const ReadArgs read = ParseRead(args, /*grouped=*/true);
+  return (read.claim_idle_ms ? kClaimingQueue : kPlainQueue) + std::string(read.group);
+}
+
+// An entry serves one client of a queue. The next client gets what that one leaves.
+size_t GroupReaders(const Object& object, std::string_view queue) {
+  const Stream& stream = StreamOf(object);
+  const StreamGroup* const group = stream.FindGroup(queue.substr(1));
   if (group == nullptr) return Blocking::kGone;
-  return group->last_id < StreamOf(stream).last_entry() ? 1 : 0;
+  const bool offers_released = queue[0] == kClaimingQueue && !group->released().empty() &&
+                               StreamLookup(stream).Find(group->released().back().id) != nullptr;
+  return offers_released || HasUndelivered(stream, *group) ? 1 : 0;
+}
+
+// Returns the time until the next entry can become idle enough for CLAIM, or 0 without CLAIM.
+int64_t MsUntilClaimable(Args args, const Db& db) {
+  constexpr int64_t kIntervalMsMin = 100;
+  const ReadArgs read = ParseRead(args, /*grouped=*/true);
+  if (!read.claim_idle_ms) return 0;
+  int64_t wait_ms = *read.claim_idle_ms;  // For entries that are delivered from now on.
+  for (const std::string_view key : read.keys) {
+    const Object* const object = db.FindNoTouch(key);
+    if (object == nullptr || object->type() != keyspace::Type::kStream) continue;
+    const StreamGroup* const group = StreamOf(*object).FindGroup(read.group);
+    if (group == nullptr) continue;
+    group->pending().ForEach([&](const PendingEntry& entry) {
+      const int64_t left_ms = *read.claim_idle_ms - IdleMs(db, entry);
+      if (left_ms > 0) wait_ms = std::min(wait_ms, left_ms);
+    });
+  }
+  return std::max(wait_ms, kIntervalMsMin);
 }
 
 uint64_t LastId(const Object& stream) {
@@ -370,8 +503,6 @@ std::vector<std::string> WithConcreteStreamIds(Args args, const Db& db) {
   return concrete;
 }
 
-std::string QueueOfGroup(Args args) { return std::string(ParseRead(args, /*grouped=*/true).group); }
-
 constexpr Blocking kReads{.type = keyspace::Type::kStream,
                           .servable = AllReaders,
                           .version = LastId,
@@ -383,6 +514,7 @@ constexpr Blocking kGroupReads{.type = keyspace::Type::kStream,
                                .ready = IsReady<true>,
                                .timeout_ms = BlockMs<true>,
                                .queue = QueueOfGroup,
+                               .recheck_ms = MsUntilClaimable,
                                .needs_key = true};
 
 constexpr KeySpec kXreadKeys[] = {
@@ -402,7 +534,8 @@ constexpr CommandSpec kStreamReadCommands[] = {
          {.blocking = &kReads, .is_short = AsksForFewEntries<false>}),
     Spec("xreadgroup", Read<true>, -7, kWrite | kBlocking | kMovableKeys | kCheap,
          {.key_specs = kXreadgroupKeys, .find_keys = FindStreamKeys<true>},
-         {"GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key... id...",
+         {"GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] "
+          "STREAMS key... id...",
           "5.0.0", kReadCost,
           "Gives undelivered entries to a consumer of a group, or waits for some."},
          {.blocking = &kGroupReads,

@@ -286,6 +286,11 @@ std::optional<int64_t> Stream::Lag(const StreamGroup& group) const {
   return static_cast<int64_t>(entries_added - static_cast<uint64_t>(read));
 }
 
+StreamProducers& Stream::ChangeProducers(StreamProducers::Limits limits) {
+  if (!producers_) producers_.emplace(StreamProducers()).Own().limits = limits;
+  return producers_->Own();
+}
+
 // --- saving ---
 
 void Stream::Save(ValueSink& out) const {
@@ -301,6 +306,8 @@ void Stream::Save(ValueSink& out) const {
   });
   out.AppendVarint(groups_.size());
   groups_.ForEach([&](const Cow<StreamGroup>& group) { group->Save(out); });
+  out.AppendVarint(producers_ ? 1 : 0);
+  if (producers_) (*producers_)->Save(out);
 }
 
 bool Stream::Load(ValueSource& in) {
@@ -323,7 +330,7 @@ bool Stream::Load(ValueSource& in) {
     StreamGroup group;
     if (!group.Load(in) || !AddGroup(std::move(group))) return false;
   }
-  return true;
+  return in.GetVarint(&count) && (count == 0 || (count == 1 && ChangeProducers().Load(in)));
 }
 
 }  // namespace kiwi::keyspace

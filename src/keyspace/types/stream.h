@@ -15,6 +15,7 @@
 #include "keyspace/types/sorted_chunks.h"
 #include "keyspace/types/stream_group.h"
 #include "keyspace/types/stream_leaf.h"
+#include "keyspace/types/stream_producers.h"
 
 namespace kiwi::keyspace {
 
@@ -121,6 +122,11 @@ class Stream : public StreamEntries {
   // Applies `convert` to every timestamp in the groups.
   void ConvertTimes(FunctionRef<int64_t(int64_t)> convert);
 
+  // The state of XADD IDMP. Null if the stream has never had any.
+  const StreamProducers* producers() const { return producers_ ? &**producers_ : nullptr; }
+  // Creates that state with `limits` if there is none.
+  StreamProducers& ChangeProducers(StreamProducers::Limits limits = {});
+
   // Returns the number of entries added up to this one; kUnknown where deleted ones make that uncertain.
   int64_t EntriesAddedUpTo(StreamId id) const;
   // Returns true if entries may have been deleted from the id on.
@@ -133,7 +139,8 @@ class Stream : public StreamEntries {
   std::optional<int64_t> Lag(const StreamGroup& group) const;
 
   size_t memory_bytes() const {
-    return StreamEntries::memory_bytes() + groups_.memory_bytes() + group_bytes_;
+    return StreamEntries::memory_bytes() + groups_.memory_bytes() + group_bytes_ +
+           (producers_ ? (*producers_)->memory_bytes() : 0);
   }
   void Save(ValueSink& out) const;
   bool Load(ValueSource& in);  // false: malformed
@@ -148,6 +155,7 @@ class Stream : public StreamEntries {
   StreamId last_entry_;
   Groups groups_;
   size_t group_bytes_ = 0;
+  std::optional<Cow<StreamProducers>> producers_;
 };
 
 }  // namespace kiwi::keyspace

@@ -38,7 +38,7 @@ PendingEntry& StreamGroup::Assign(StreamId id, StreamConsumer& consumer) {
     return pending_.Insert({.id = id, .consumer = &*consumer.name});
   }
   if (entry->consumer != &*consumer.name) {
-    consumers_.Change(*entry->consumer)->Own().pending.Erase(id);
+    Disown(*entry);
     consumer.pending.Insert(id);
     entry->consumer = &*consumer.name;
   }
@@ -48,8 +48,29 @@ PendingEntry& StreamGroup::Assign(StreamId id, StreamConsumer& consumer) {
 bool StreamGroup::RemovePending(StreamId id) {
   const std::optional<PendingEntry> entry = pending_.Take(id);
   if (!entry) return false;
-  consumers_.Change(*entry->consumer)->Own().pending.Erase(id);
+  Disown(*entry);
   return true;
+}
+
+PendingEntry& StreamGroup::Release(StreamId id) {
+  PendingEntry* entry = pending_.Change(id);
+  if (entry == nullptr) {
+    entry = &pending_.Insert({.id = id});
+  } else {
+    Disown(*entry);
+  }
+  entry->consumer = &kNoConsumer;
+  entry->delivered_ms = released_.empty() ? 0 : released_.back().turn + 1;
+  released_.Insert({entry->delivered_ms, id});
+  return *entry;
+}
+
+void StreamGroup::Disown(const PendingEntry& entry) {
+  if (entry.released()) {
+    released_.Erase(entry.delivered_ms);
+  } else {
+    consumers_.Change(*entry.consumer)->Own().pending.Erase(entry.id);
+  }
 }
 
 size_t StreamGroup::memory_bytes() const {
@@ -57,7 +78,7 @@ size_t StreamGroup::memory_bytes() const {
                                     AllocationSize(Cow<std::string>::kNodeBytes);
   return AllocationSize(Cow<StreamGroup>::kNodeBytes) + pending_.memory_bytes() +
          consumers_.memory_bytes() + consumers_.size() * kConsumerBytes +
-         pending_.size() * sizeof(StreamId);
+         pending_.size() * sizeof(StreamId) + released_.memory_bytes();
 }
 
 // --- saving ---
@@ -80,7 +101,7 @@ void StreamGroup::Save(ValueSink& out) const {
     entry.id.Save(out);
     out.AppendVarint(static_cast<uint64_t>(entry.delivered_ms));
     out.AppendVarint(entry.deliveries);
-    out.AppendVarint(numbers.at(*entry.consumer));
+    out.AppendVarint(entry.released() ? numbers.size() : numbers.at(*entry.consumer));
   });
 }
 
@@ -108,8 +129,15 @@ bool StreamGroup::Load(ValueSource& in) {
     uint64_t delivered = 0;
     uint64_t deliveries = 0;
     if (!id.Load(in) || !in.GetVarint(&delivered) || !in.GetVarint(&deliveries)) return false;
-    if (!in.GetVarint(&number) || number >= names.size()) return false;
+    if (!in.GetVarint(&number) || number > names.size()) return false;
     if (!pending_.empty() && id <= pending_.back().id) return false;
+    if (number == names.size()) {
+      const auto turn = static_cast<int64_t>(delivered);
+      if (released_.Find(turn) != nullptr) return false;
+      released_.Insert({turn, id});
+      pending_.Insert({id, turn, deliveries, &kNoConsumer});
+      continue;
+    }
     PendingEntry& entry = Assign(id, consumers_.Change(names[number])->Own());
     entry.delivered_ms = static_cast<int64_t>(delivered);
     entry.deliveries = deliveries;

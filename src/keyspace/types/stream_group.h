@@ -29,14 +29,25 @@ struct StreamConsumer {
   SortedChunks<StreamId, StreamIdItself> pending;
 };
 
+// Stands for the consumer of an entry that XNACK has released. Only its address identifies it.
+inline const std::string kNoConsumer;
+
 struct PendingEntry {
+  bool released() const { return consumer == &kNoConsumer; }
+
   StreamId id;
-  int64_t delivered_ms = 0;
+  int64_t delivered_ms = 0;  // For a released entry, its ReleasedEntry::turn instead.
   uint64_t deliveries = 0;
   // The name of a consumer of the same group, which outlives its entries. All copies of the consumer share it.
   const std::string* consumer = nullptr;
 };
 static_assert(std::is_trivially_copyable_v<PendingEntry>);  // A change moves half a chunk of them.
+
+// Released entries are delivered again in the order of their release.
+struct ReleasedEntry {
+  int64_t turn = 0;
+  StreamId id;
+};
 
 class StreamGroup {
  public:
@@ -44,6 +55,9 @@ class StreamGroup {
 
   struct PendingId {
     const StreamId& operator()(const PendingEntry& entry) const { return entry.id; }
+  };
+  struct Turn {
+    int64_t operator()(const ReleasedEntry& entry) const { return entry.turn; }
   };
   struct ConsumerName {
     std::string_view operator()(const Cow<StreamConsumer>& consumer) const {
@@ -59,6 +73,7 @@ class StreamGroup {
 
   const SortedChunks<PendingEntry, PendingId>& pending() const { return pending_; }
   const SortedChunks<Cow<StreamConsumer>, ConsumerName>& consumers() const { return consumers_; }
+  const SortedChunks<ReleasedEntry, Turn>& released() const { return released_; }
   const StreamConsumer* FindConsumer(std::string_view consumer) const;  // null: there is none
 
   // Notes that the consumer was seen, and creates it if need be. The reference is valid until consumers
@@ -70,14 +85,17 @@ class StreamGroup {
   // Makes the entry pending for this consumer alone. Its times and deliveries are the caller's to set;
   // they are 0 for an entry that was not pending.
   PendingEntry& Assign(StreamId id, StreamConsumer& consumer);
+  // Makes the entry pending without a consumer, after all others that are released.
+  PendingEntry& Release(StreamId id);
   PendingEntry* ChangePending(StreamId id) { return pending_.Change(id); }
   bool RemovePending(StreamId id);  // false: it is not pending
 
   // Applies `convert` to every timestamp.
   template <typename Convert>
   void ConvertTimes(Convert convert) {
-    pending_.ChangeEach(
-        [&](PendingEntry& entry) { entry.delivered_ms = convert(entry.delivered_ms); });
+    pending_.ChangeEach([&](PendingEntry& entry) {
+      if (!entry.released()) entry.delivered_ms = convert(entry.delivered_ms);
+    });
     consumers_.ChangeEach([&](Cow<StreamConsumer>& consumer) {
       StreamConsumer& own = consumer.Own();
       own.seen_ms = convert(own.seen_ms);
@@ -90,7 +108,11 @@ class StreamGroup {
   bool Load(ValueSource& in);  // false: malformed
 
  private:
+  // Removes the entry from the list of its consumer, or from that of the released ones.
+  void Disown(const PendingEntry& entry);
+
   SortedChunks<PendingEntry, PendingId> pending_;
+  SortedChunks<ReleasedEntry, Turn> released_;
   SortedChunks<Cow<StreamConsumer>, ConsumerName> consumers_;
 };
 

@@ -35,6 +35,7 @@ size_t StreamBody::memory_bytes() const {
 
 size_t StreamBody::allocation_count() const {
   size_t count = 2 * stream.leaf_count();
+  if (stream.producers() != nullptr) count += stream.producers()->record_count();
   stream.groups().ForEach([&](const Cow<StreamGroup>& group) {
     count += 4 + 2 * group->consumers().size() + group->pending().size() / 8;
   });
@@ -120,6 +121,11 @@ void DigestStream(const Object& object, Digest& digest) {
     group->Save(sink);
     digest.Add(part);
   });
+  if (const StreamProducers* const producers = stream.producers()) {
+    part.clear();
+    producers->Save(sink);
+    digest.Add(part);
+  }
 }
 
 }  // namespace

@@ -9,6 +9,7 @@ namespace kiwi::rdb {
 
 inline constexpr uint16_t kVersion = 10;            // Redis 7.0, which Kiwi writes
 inline constexpr uint16_t kStream3Version = 11;     // Redis 7.2
+inline constexpr uint16_t kStream5Version = 14;     // Redis 8.8
 inline constexpr uint16_t kPayloadVersionMax = 14;  // Redis 8.8, the newest that RESTORE accepts
 // Valkey 9 has its own version number. Kiwi reads it, and writes it for hashes with expiring
 // fields.
@@ -80,10 +81,6 @@ inline constexpr size_t kInt32CharsMax = 11;
 // Each node of a TypeCode::kListListpacks starts with one of these numbers.
 inline constexpr uint64_t kPlainNode = 1;
 inline constexpr uint64_t kListpackNode = 2;
-
-// An import warns with this text, because Kiwi has no XADD IDMP.
-inline constexpr std::string_view kIdempotenceDropped =
-    "streams arrive without the records by which XADD IDMP recognises duplicates";
 
 // A raw stream ID consists of two big-endian 64-bit numbers.
 inline constexpr size_t kRawIdBytes = 16;

@@ -192,6 +192,7 @@ uint16_t VersionFor(std::string_view body) {
   GetFixed(&body, &code);
   if (code == TypeCode::kHashValkeyExpiry) return kValkeyVersion;
   if (code == TypeCode::kStream3) return kStream3Version;
+  if (code == TypeCode::kStream5) return kStream5Version;
   const bool expires = code == TypeCode::kHashExpiry || code == TypeCode::kHashListpackExpiry;
   return expires ? kRedisFieldExpiryVersion : kVersion;
 }

@@ -23,8 +23,6 @@ class Skipper final : public ValueVisitor {
     return true;
   }
 
-  void OnIdempotenceRecord() override { entry_->dropped = kIdempotenceDropped; }
-
  private:
   FileEntry* const entry_;
 };

@@ -196,19 +196,23 @@ class ValueParser {
     return ReadRawId(in_, &id) && visitor_.OnReleased(id);
   }
 
-  // Two limits precede the producers, and two counters follow them.
   bool Idempotence() {
-    uint64_t n = 0;
-    return in_.ReadLength(&n) && in_.ReadLength(&n) && Repeat(&ValueParser::Producer) &&
-           in_.ReadLength(&n) && in_.ReadLength(&n);
+    uint64_t duration_s = 0;
+    uint64_t records = 0;
+    uint64_t added = 0;
+    uint64_t duplicates = 0;
+    return in_.ReadLength(&duration_s) && in_.ReadLength(&records) &&
+           visitor_.OnProducerLimits(duration_s, records) && Repeat(&ValueParser::Producer) &&
+           in_.ReadLength(&added) && in_.ReadLength(&duplicates) &&
+           visitor_.OnProducerCounters(added, duplicates);
   }
 
-  bool Producer() { return in_.SkipString() && Repeat(&ValueParser::IdempotenceRecord); }
+  bool Producer() { return String(&producer_) && Repeat(&ValueParser::ProducerRecord); }
 
-  bool IdempotenceRecord() {
-    visitor_.OnIdempotenceRecord();
+  bool ProducerRecord() {
+    std::string message;
     EntryId id;
-    return in_.SkipString() && Id(&id);
+    return String(&message) && Id(&id) && visitor_.OnProducerRecord(producer_, message, id);
   }
 
   // Kiwi has no arrays, so the parser only finds the end. An optional cursor precedes the elements.
@@ -236,6 +240,7 @@ class ValueParser {
   Input& in_;
   ValueVisitor& visitor_;
   uint64_t first_expiry_ms_ = 0;
+  std::string producer_;
 };
 
 }  // namespace

@@ -78,8 +78,13 @@ class ValueVisitor {
   // Follows the consumers, for each pending entry that XNACK has taken from its consumer.
   virtual bool OnReleased(EntryId /*id*/) { return true; }
   virtual bool OnGroupEnd() { return true; }
-  // Follows the groups, for each record of XADD IDMP. The parser skips the record.
-  virtual void OnIdempotenceRecord() {}
+  // The state of XADD IDMP follows the groups: limits, the records of each producer, and counters.
+  virtual bool OnProducerLimits(uint64_t /*duration_s*/, uint64_t /*records*/) { return true; }
+  virtual bool OnProducerRecord(std::string_view /*producer*/, std::string_view /*message*/,
+                                EntryId /*id*/) {
+    return true;
+  }
+  virtual bool OnProducerCounters(uint64_t /*added*/, uint64_t /*duplicates*/) { return true; }
 
   // Receives the name of a module, whose data the parser then skips.
   virtual bool OnModule(const std::string& /*name*/) { return true; }

@@ -178,25 +178,42 @@ class StreamDecoder final : public ValueVisitor {
     return true;
   }
 
-  bool OnOwned(EntryId entry_id) override {
-    const keyspace::StreamId id = ToStreamId(entry_id);
-    if (group_.pending().Find(id) != nullptr) return false;
-    const auto delivery = std::ranges::lower_bound(pending_, id, {}, &Delivery::id);
-    if (delivery == pending_.end() || delivery->id != id) return false;
-    keyspace::PendingEntry& entry = group_.Assign(id, *consumer_);
+  bool OnOwned(EntryId id) override {
+    const Delivery* const delivery = FindUnassigned(ToStreamId(id));
+    if (delivery == nullptr) return false;
+    keyspace::PendingEntry& entry = group_.Assign(delivery->id, *consumer_);
     entry.delivered_ms = delivery->delivered_ms;
     entry.deliveries = delivery->deliveries;
     return true;
   }
 
-  // Every pending entry of Kiwi has a consumer. Redis shows a released one with an empty name.
   bool OnReleased(EntryId id) override {
-    consumer_ = &group_.SeeConsumer("", 0);
-    return OnOwned(id);
+    const Delivery* const delivery = FindUnassigned(ToStreamId(id));
+    if (delivery != nullptr) group_.Release(delivery->id).deliveries = delivery->deliveries;
+    return delivery != nullptr;
   }
 
   bool OnGroupEnd() override {
     return group_.pending().size() == pending_.size() && stream_.AddGroup(std::move(group_));
+  }
+
+  bool OnProducerLimits(uint64_t duration_s, uint64_t records) override {
+    producers_.limits = {duration_s, records};
+    return producers_.limits.Valid();
+  }
+
+  bool OnProducerRecord(std::string_view producer, std::string_view message, EntryId id) override {
+    if (producer.size() > keyspace::StreamProducers::kNameBytesMax) return false;
+    producers_.Add(producer, message, ToStreamId(id));
+    return true;
+  }
+
+  // Redis writes this state for every stream, but most never use it.
+  bool OnProducerCounters(uint64_t added, uint64_t duplicates) override {
+    producers_.added = added;
+    producers_.duplicates = duplicates;
+    if (producers_.in_use()) stream_.ChangeProducers() = std::move(producers_);
+    return true;
   }
 
  private:
@@ -207,11 +224,19 @@ class StreamDecoder final : public ValueVisitor {
     uint64_t deliveries = 0;
   };
 
+  // Returns null unless the id is pending and has been neither owned nor released so far.
+  const Delivery* FindUnassigned(keyspace::StreamId id) const {
+    const auto found = std::ranges::lower_bound(pending_, id, {}, &Delivery::id);
+    const bool listed = found != pending_.end() && found->id == id;
+    return listed && group_.pending().Find(id) == nullptr ? &*found : nullptr;
+  }
+
   keyspace::Stream& stream_;
   int64_t& bytes_left_;
   keyspace::StreamGroup group_;
   std::vector<Delivery> pending_;  // The IDs ascend.
   keyspace::StreamConsumer* consumer_ = nullptr;
+  keyspace::StreamProducers producers_;
 };
 
 constexpr uint64_t kElementOverheadBytes = 96;

@@ -24,6 +24,7 @@ using keyspace::StreamConsumer;
 using keyspace::StreamGroup;
 using keyspace::StreamId;
 using keyspace::StreamLeaf;
+using keyspace::StreamProducers;
 using keyspace::Type;
 
 constexpr size_t kListNodeBytes = 4096;
@@ -49,11 +50,26 @@ void PutLeaf(std::string* out, const StreamLeaf& leaf) {
   PutListpack(out, elements, kCountUnknown);
 }
 
-bool HasConsumers(const Stream& stream) {
-  bool any = false;
-  stream.groups().ForEach(
-      [&](const Cow<StreamGroup>& group) { any |= !group->consumers().empty(); });
-  return any;
+// Returns the oldest format that keeps everything which the audience may get.
+TypeCode CodeOf(const Stream& stream, Audience audience) {
+  if (audience == Audience::kReplica) return TypeCode::kStream2;
+  const bool has_producers = stream.producers() != nullptr && stream.producers()->in_use();
+  TypeCode code = has_producers ? TypeCode::kStream5 : TypeCode::kStream2;
+  stream.groups().ForEach([&](const Cow<StreamGroup>& group) {
+    if (!group->consumers().empty()) code = std::max(code, TypeCode::kStream3);
+    if (!group->released().empty()) code = TypeCode::kStream5;
+  });
+  return code;
+}
+
+// Older formats need a consumer for each pending entry, so the one with the empty name gets the
+// released entries.
+StreamGroup WithoutReleased(StreamGroup group) {
+  const StreamConsumer* const existing = group.FindConsumer("");
+  StreamConsumer& nameless = group.SeeConsumer("", existing != nullptr ? existing->seen_ms : 0);
+  while (!group.released().empty())
+    group.Assign(group.released().back().id, nameless).delivered_ms = 0;
+  return group;
 }
 
 void PutGroup(std::string* out, TypeCode code, const StreamGroup& group,
@@ -64,20 +80,39 @@ void PutGroup(std::string* out, TypeCode code, const StreamGroup& group,
   PutLength(out, group.pending().size());
   group.pending().ForEach([&](const PendingEntry& entry) {
     PutRawId(out, entry.id);
-    PutFixed(out, access.ToUnixMs(entry.delivered_ms));
+    PutFixed<int64_t>(out, entry.released() ? 0 : access.ToUnixMs(entry.delivered_ms));
     PutLength(out, entry.deliveries);
   });
   PutLength(out, group.consumers().size());
   group.consumers().ForEach([&](const Cow<StreamConsumer>& consumer) {
     PutString(out, *consumer->name);
     PutFixed(out, access.ToUnixMs(consumer->seen_ms));
-    if (code == TypeCode::kStream3) {
+    if (code >= TypeCode::kStream3) {
       const bool never = consumer->active_ms == StreamConsumer::kNever;
       PutFixed(out, never ? StreamConsumer::kNever : access.ToUnixMs(consumer->active_ms));
     }
     PutLength(out, consumer->pending.size());
     consumer->pending.ForEach([&](const StreamId& id) { PutRawId(out, id); });
   });
+  if (code != TypeCode::kStream5) return;
+  PutLength(out, group.released().size());
+  group.released().ForEach([&](const keyspace::ReleasedEntry& entry) { PutRawId(out, entry.id); });
+}
+
+void PutProducers(std::string* out, const StreamProducers& producers) {
+  PutLength(out, producers.limits.duration_s);
+  PutLength(out, producers.limits.records);
+  PutLength(out, producers.producer_count());
+  producers.ForEach([&](const StreamProducers::Producer& producer) {
+    PutString(out, *producer.name);
+    PutLength(out, producer.by_age.size());
+    producer.by_age.ForEach([&](const StreamProducers::Record& record) {
+      PutString(out, *record.name);
+      PutId(out, record.id);
+    });
+  });
+  PutLength(out, producers.added);
+  PutLength(out, producers.duplicates);
 }
 
 std::string EncodeElements(TypeCode code, const ElementCursor& cursor) {
@@ -142,8 +177,7 @@ std::string EncodeString(std::string_view bytes) {
 
 std::string EncodeStream(const Stream& stream, const keyspace::AccessContext& access,
                          Audience audience) {
-  const bool newer = audience == Audience::kClient && HasConsumers(stream);
-  const TypeCode code = newer ? TypeCode::kStream3 : TypeCode::kStream2;
+  const TypeCode code = CodeOf(stream, audience);
   std::string out;
   PutFixed(&out, code);
   PutLength(&out, stream.leaf_count());
@@ -154,8 +188,17 @@ std::string EncodeStream(const Stream& stream, const keyspace::AccessContext& ac
   PutId(&out, stream.max_deleted_id);
   PutLength(&out, stream.entries_added);
   PutLength(&out, stream.groups().size());
-  stream.groups().ForEach(
-      [&](const Cow<StreamGroup>& group) { PutGroup(&out, code, *group, access); });
+  stream.groups().ForEach([&](const Cow<StreamGroup>& group) {
+    if (code == TypeCode::kStream5 || group->released().empty()) {
+      PutGroup(&out, code, *group, access);
+    } else {
+      PutGroup(&out, code, WithoutReleased(*group), access);
+    }
+  });
+  if (code == TypeCode::kStream5) {
+    const StreamProducers none;
+    PutProducers(&out, stream.producers() != nullptr ? *stream.producers() : none);
+  }
   return out;
 }
 

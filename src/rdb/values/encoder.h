@@ -13,7 +13,8 @@
 
 namespace kiwi::rdb {
 
-// A replica may be as old as Redis 7.0, so it does not get the times at which consumers were active.
+// A replica may be as old as Redis 7.0, so it gets neither the times at which consumers were
+// active nor the state of XADD IDMP.
 enum class Audience : uint8_t { kClient, kReplica };
 
 // Encodes a value whose stripe the caller holds. `access` converts its times to Unix times.
