@@ -539,7 +539,8 @@ class Generator:
             lambda: [b"XPENDING", k(), group()] + self.one([], [b"IDLE", idle()]) + self.interval() +
             [self.one(b"10", b"3", n())] + self.one([], [consumer()]),
             lambda: [b"XCLAIM", k(), group(), consumer(), idle()] + self.some(i) +
-            self.one([], [b"JUSTID"], [b"FORCE"], [b"IDLE", b"200000000"], [b"TIME", b"1000"], [b"RETRYCOUNT", n()],
+            self.one([], [b"JUSTID"], [b"FORCE"], [b"IDLE", b"200000000"], [b"TIME", b"1000"],
+                     [b"RETRYCOUNT", n()[:18]],  # Valkey lets the largest count overflow, but Redis and Kiwi do not.
                      [b"LASTID", i()], [b"FORCE", b"JUSTID"]),
             lambda: [b"XAUTOCLAIM", k(), group(), consumer(), idle(), self.one(b"-", i(), b"(" + i())] + count() +
             self.one([], [b"JUSTID"]),

@@ -7,6 +7,8 @@ from testing.wait import wait_until
 
 NO_DELAY = {"repl-diskless-sync-delay": 0}
 LIBRARY = "#!lua name=lib\nredis.register_function('answer', function() return 42 end)"
+PRODUCER_FIELDS = (b"idmp-duration", b"idmp-maxsize", b"pids-tracked", b"iids-tracked", b"iids-added",
+                   b"iids-duplicates")
 
 
 class ReplicatedGenerator(Generator):
@@ -30,11 +32,21 @@ def without_fields(parts, *unwanted):
     return [without_fields(part, *unwanted) for i, part in enumerate(parts) if i - i % 2 not in names]
 
 
+def without_redis_8(stream):
+    """Reduces a reply to XINFO STREAM FULL to what a replica gets. There, the consumer "" has the released entries."""
+    def reduced(group):
+        group = dict(zip(group[::2], group[1::2]))
+        group[b"consumers"] = [consumer for consumer in group[b"consumers"] if consumer[1] != b""]
+        group[b"pending"] = [[entry, name, ms if name else 0, count] for entry, name, ms, count in group[b"pending"]]
+        return [part for pair in group.items() for part in pair]
+    return without_fields([*stream[:-1], list(map(reduced, stream[-1]))], b"nacked-count", *PRODUCER_FIELDS)
+
+
 def replicated_part(held):
     """Returns what a copy must share with its source. Servers print the same score with different digits."""
     kind, *rest = held
     if kind == "+stream":
-        return kind, without_fields(rest[0], b"entries-read", b"lag", b"active-time"), *rest[1:]
+        return kind, without_fields(without_redis_8(rest[0]), b"entries-read", b"lag", b"active-time"), *rest[1:]
     if kind == "+zset":
         return kind, (rest[0][::2], [float(score) for score in rest[0][1::2]]), *rest[1:]
     return held

@@ -5,6 +5,8 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <array>
+#include <bit>
 #include <cstdint>
 #include <iterator>
 #include <limits>
@@ -167,18 +169,19 @@ StreamProducers::Limits DefaultLimits(const Context& ctx) {
 
 // Computes the idempotent id of IDMPAUTO as Redis does. The order of the pairs does not matter.
 std::string DigestOfFields(Args fields) {
-  std::array<uint64_t, 4> combined = {};
+  std::array<uint64_t, 2> sum = {};
+  std::array<uint64_t, 2> parity = {};
   std::string bytes;
   for (size_t i = 0; i < fields.size(); i += 2) {
     bytes = fields[i];
     PutFixed<uint64_t>(&bytes, fields[i].size());
     const auto [low, high] = Hash128(bytes.append(fields[i + 1]));
-    combined = {combined[0] + low, combined[1] + high, combined[2] ^ low, combined[3] ^ high};
+    sum = {sum[0] + low, sum[1] + high};
+    parity = {parity[0] ^ low, parity[1] ^ high};
   }
-  bytes.clear();
-  for (const uint64_t word : combined) PutFixed(&bytes, word);
   std::string digest;
-  for (const uint64_t word : Hash128(bytes)) PutFixed(&digest, word);
+  PutFixed(&digest, sum[0] ^ std::rotl(parity[1], 1));
+  PutFixed(&digest, sum[1] ^ std::rotl(parity[0], 1));
   return digest;
 }
 

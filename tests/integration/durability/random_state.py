@@ -83,6 +83,16 @@ class StateBuilder:
         self.wait_for_field_removal()
         ok(self.client.command("SELECT", 0))
         self.add_expiring_fields()
+        self.add_producers_and_released_entries()
+
+    def add_producers_and_released_entries(self):
+        one, key = self.generator.one, "redis-8"
+        self.client.pipeline([("XGROUP", "CREATE", key, "g", 0, "MKSTREAM"), ("XCFGSET", key, "IDMP-MAXSIZE", 70)])
+        ids = self.client.pipeline([("XADD", key, *one(["IDMP", one("p", "q"), self.random.randrange(200)],
+                                                       ["IDMPAUTO", "p"]), "*", "f", i % 50) for i in range(300)])
+        self.client.command("XREADGROUP", "GROUP", "g", "c", "COUNT", 100, "STREAMS", key, ">")
+        self.client.pipeline([("XNACK", key, "g", one("SILENT", "FAIL", "FATAL"), "IDS", 1, entry, "FORCE")
+                              for entry in self.random.sample(ids, 90)])
 
     def add_expiring_fields(self):
         """Makes hashes in which some fields expire, but not while a test runs."""

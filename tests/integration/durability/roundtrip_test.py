@@ -15,7 +15,7 @@ from testing.cluster import STEADY, Cluster, create, wait_equal
 from testing.ctl import ctl, succeeded
 from testing.ports import free_port
 from testing.redis_diff import comparable_scores, without_times
-from testing.replication import without_fields
+from testing.replication import without_fields, without_redis_8
 from testing.resp import error_of, fetch_backup, ok, pairs
 from testing.server import ConfiguredServer, Server
 
@@ -51,6 +51,14 @@ def describe(client, *reads):
                 fields = sorted(client.command("HKEYS", key))
                 state[db, key].append(client.command("HPEXPIRETIME", key, "FIELDS", len(fields), *fields))
     return state
+
+
+def as_in_rdb(state):
+    """The RDB file has the format of Redis 7.0, which lacks idempotent producers and released entries."""
+    def is_stream(held):
+        return isinstance(held[0], list) and b"last-generated-id" in held[0]
+    return {place: [without_redis_8(held[0]), *held[1:]] if place != "functions" and is_stream(held) else held
+            for place, held in state.items()}
 
 
 def copy_by_restart(original, folder):
@@ -100,12 +108,13 @@ def check_copies(seed, folder):
         replies = client.pipeline(writes)
         after = describe(client)
     for name, copy in copies.items():
+        kept = as_in_rdb if name == copy_by_rdb.__name__ else dict
         with copy.client() as client:
             ok(client.command("CONFIG", "SET", *limits))
-            assert describe(client, ["PEXPIRETIME"]) == before, name
+            assert kept(describe(client, ["PEXPIRETIME"])) == kept(before), name
             for write, wanted, reply in zip(writes, replies, client.pipeline(writes)):
                 assert comparable_scores(reply) == comparable_scores(wanted), (name, write)
-            assert describe(client) == after, name
+            assert kept(describe(client)) == kept(after), name
             assert client.command("DEBUG", "RELOAD") == "OK", name
         copy.close()
 

@@ -96,6 +96,18 @@ def test_a_scan_flushes_no_key_that_was_read_from_an_lrfu_cache(start_node, poli
     assert figure(client, "evicted_keys") > 10_000 and client.command("EXISTS", *hot) >= 198
 
 
+@pytest.mark.parametrize("policy", ["allkeys-lrm", "volatile-lrm"])
+def test_only_writes_keep_a_key_in_an_lrm_cache(start_node, policy):
+    client = start_node({"maxmemory": "4mb", "maxmemory-policy": policy, "maxmemory-samples": 64}).client()
+    client.pipeline([("SETEX", key, 1000, 1) for key in ("read", "written")])
+    wait_until("reads leave the key idle",
+               lambda: client.pipeline([("GET", "read"), ("OBJECT", "IDLETIME", "read")])[1] >= 2)
+    assert client.pipeline([("INCR", "written"), ("OBJECT", "IDLETIME", "written")])[1] < 2
+    for turn in range(30):
+        client.pipeline([("GET", "read"), *(("SETEX", f"{turn}:{i}", 1000, "x" * 1000) for i in range(500))])
+    assert figure(client, "evicted_keys") > 10_000 and not client.command("EXISTS", "read")
+
+
 @pytest.mark.parametrize("write, read, reply", [
     (("HSET", "f", "v"), ("HGETALL",), [b"f", b"v"]),
     (("SADD", "a"), ("SMEMBERS",), [b"a"]),

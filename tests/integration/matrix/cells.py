@@ -6,7 +6,7 @@ import random
 import re
 import time
 
-from matrix.commands import NEWER_OPTIONS, Calls
+from matrix.commands import Calls, has_newer_option
 from matrix.conditions import CONDITIONS
 from matrix.sizes import SMALL, UPLOADED, Size
 from matrix.values import kind_of
@@ -94,7 +94,7 @@ class Scenario:
         self.user = chance.choice(self.condition.users)
         args = cell.calls.draw(cell.size, self.context.woken, chance)
         args = [b"%d" % values.port if arg == b"PORT" else arg for arg in args]
-        self.in_reference = self.command.in_reference and NEWER_OPTIONS.isdisjoint(args)
+        self.in_reference = self.command.in_reference and not has_newer_option(args)
         keys = self.command.keys(kiwi, args)
         tag = TAG if self.condition.needs_one_slot and chance.random() < 0.9 else b""
         self.args = args[:1] + [tag + arg if arg in keys else arg for arg in args[1:]]

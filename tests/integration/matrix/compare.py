@@ -5,6 +5,7 @@ import typing
 
 from testing import redis_diff
 from testing.redis_diff import Error, shorten
+from testing.replication import without_redis_8
 
 EXPIRY_SLACK_MS = 60_000  # The reference runs a cell at most this long after Kiwi.
 
@@ -36,10 +37,17 @@ def reply_mismatches(scenario, got, expected):
             yield Mismatch(aspect, shorten(ours), shorten(theirs))
 
 
+def same_value(ours, theirs):
+    """A stream that uses features of Redis 8 has no digest, and is compared in the form that a replica gets."""
+    if ours[0] == theirs[0] == "+stream" and None in (ours[2], theirs[2]):
+        return without_redis_8(ours[1]) == without_redis_8(theirs[1])
+    return ours == theirs
+
+
 def data_mismatches(aspect, got, expected, slack_ms):
     for place in sorted(got.keys() | expected.keys()):
         ours, theirs = got.get(place), expected.get(place)
-        if not (ours and theirs and ours[0] == theirs[0] and redis_diff.close(ours[1], theirs[1], slack_ms)):
+        if not (ours and theirs and same_value(ours[0], theirs[0]) and redis_diff.close(ours[1], theirs[1], slack_ms)):
             yield Mismatch(aspect, f"{place}: {shorten(ours, 1000)}", f"{place}: {shorten(theirs, 1000)}")
             return
 

@@ -6,7 +6,8 @@ from testing import redis_diff
 from testing.command_generator import DISTANCES
 from testing.resp import info, ok
 
-HASH_WITH_EXPIRING_FIELDS = 22  # The scratch Valkey does not know this type of payload.
+HASH_WITH_EXPIRING_FIELDS = 22  # The scratch Valkey does not know these two types of payload.
+STREAM_OF_REDIS_8 = 27
 
 
 class DataReader:
@@ -24,7 +25,11 @@ class DataReader:
             *replies, _ = client.pipeline([(name, key) for key in keys for name in ("DUMP", "PEXPIRETIME")] +
                                           [("SELECT", 0)])
             for key, payload, expiry in zip(keys, replies[::2], replies[1::2]):
-                data[db, key] = (self._digest(ok(payload), key.endswith(DISTANCES)), expiry)
+                if ok(payload)[0] == STREAM_OF_REDIS_8:
+                    reads = [("SELECT", db), ("XINFO", "STREAM", key, "FULL", "COUNT", 10), ("SELECT", 0)]
+                    data[db, key] = (("+stream", redis_diff.without_times(client.pipeline(reads)[1]), None), expiry)
+                else:
+                    data[db, key] = (self._digest(payload, key.endswith(DISTANCES)), expiry)
         return data
 
     def _digest(self, payload, has_distances):

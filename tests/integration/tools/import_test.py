@@ -14,7 +14,7 @@ from testing import redis_diff
 from testing.ctl import ctl, ctl_command
 from testing.ports import free_port
 from testing.replication import LIBRARY, NO_DELAY, ReplicatedGenerator, differences, follow, random_commands
-from testing.resp import encode, info
+from testing.resp import encode, info, pairs
 from testing.wait import wait_until
 
 RECORDED = pathlib.Path(__file__).parent / "recorded"
@@ -596,6 +596,9 @@ def test_the_formats_of_newer_servers_are_imported(name, node, client):
         pending = client.command("XPENDING", f"{part}:stream", "g", "-", "+", 10)
         assert [(entry[1], entry[3]) for entry in pending] == [(b"", 0) if arrays else (b"c", 1), (b"c", 1)]
         assert client.command("XLEN", f"{part}:stream") == (3 if arrays else 2)
+        if arrays:
+            assert (pending[0][2], len(client.command("XINFO", "CONSUMERS", f"{part}:stream", "g"))) == (-1, 1)
+            assert pairs(client.command("XINFO", "STREAM", f"{part}:stream"))[b"idmp-duration"] == 1000
 
 
 @pytest.mark.parametrize("header, record", [(b"REDIS0013", b"\xf3\1meta\2\5\0"), (b"VALKEY080", b"\xf3\3job\1\2\3")])
