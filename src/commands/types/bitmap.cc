@@ -18,6 +18,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
+#include "commands/types/effects.h"
 #include "keyspace/types/string_value.h"
 #include "keyspace/types/value_cursor.h"
 
@@ -374,6 +375,12 @@ void Bitop(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(size));
 }
 
+// Replicas may know only the operations of Redis 7.0.
+void EffectOfBitop(const AppliedCommand& done, EffectWriter& out) {
+  const bool is_new = FindKeyword(done.args()[1], kBitOperations) > BitOperation::kNot;
+  is_new ? effects::Strings(done, out) : effects::AsSent(done, out);
+}
+
 // Returns the length of the longest string among the keys, which is the length of the result.
 size_t LongestString(Args keys, const keyspace::Db& db) {
   size_t size = 0;
@@ -600,12 +607,14 @@ constexpr CommandSpec kBitmapCommands[] = {
     Spec("bitpos", Bitpos, -3, kReadOnly | kCheap, kReadsKey,
          {"key bit [start [end [BYTE | BIT]]]", "2.8.7", "O(N) where N is the length of the range",
           "Finds the first set or clear bit of a string, or of a range of it."}),
-    Spec(
-        "bitop", Bitop, -4, kWrite | kDenyOom, {.keys = {2, -1, 1}, .key_specs = kBitopKeys},
-        {"(AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE) destination key...", "2.6.0",
-         "O(N) where N is the total length of the strings",
-         "Combines strings bit by bit, and stores the result."},
-        {.growth = GrowthOfBitop, .events = {'$', "set", EventRule::kStores}, .cost = CostOfBitop}),
+    Spec("bitop", Bitop, -4, kWrite | kDenyOom, {.keys = {2, -1, 1}, .key_specs = kBitopKeys},
+         {"(AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE) destination key...", "2.6.0",
+          "O(N) where N is the total length of the strings",
+          "Combines strings bit by bit, and stores the result."},
+         {.growth = GrowthOfBitop,
+          .events = {'$', "set", EventRule::kStores},
+          .effect = EffectOfBitop,
+          .cost = CostOfBitop}),
     Spec("bitfield", Bitfield<true>, -2, kWrite | kDenyOom | kCheap,
          {.keys = {1, 1, 1}, .key_specs = kBitfieldKeys, .key_flags_of = KeyFlagsOfBitfield},
          {"key [GET encoding offset | SET encoding offset value | INCRBY encoding offset increment "

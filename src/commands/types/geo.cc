@@ -677,8 +677,6 @@ void DeferSearch(Context& ctx, const ZsetReader& set, const GeoArea& area, const
   });
 }
 
-// --- arguments ---
-
 enum class Form : uint8_t { kRadius, kRadiusByMember, kSearch };
 
 // The parsed arguments of a search.

@@ -538,40 +538,6 @@ constexpr uint16_t kKeyFlags = kKeyRW | kKeyAccess | kKeyUpdate;
 
 // --- INCREX ---
 
-struct IncrexOptions {
-  bool by_float = false;
-  std::optional<std::string_view> increment;
-  std::optional<std::string_view> lower;
-  std::optional<std::string_view> upper;
-  bool saturates = false;
-  ExpiryOption expiry;        // Its keyword is PERSIST.
-  bool keeps_expiry = false;  // ENX: only a key without a time to live gets one.
-};
-
-// No option may be repeated.
-IncrexOptions ParseIncrex(ArgParser& parser) {
-  IncrexOptions options;
-  const auto eat_value = [&](std::string_view word, std::optional<std::string_view>* value) {
-    if (*value || !parser.Eat(word, 1)) return false;
-    *value = parser.Next();
-    return true;
-  };
-  ExpiryOption& expiry = options.expiry;
-  while (parser.More()) {
-    if (eat_value("byfloat", &options.increment)) {
-      options.by_float = true;
-      continue;
-    }
-    parser.Require(eat_value("byint", &options.increment) || eat_value("lbound", &options.lower) ||
-                   eat_value("ubound", &options.upper) ||
-                   (!options.saturates && parser.EatFlag("saturate", &options.saturates)) ||
-                   (!options.keeps_expiry && parser.EatFlag("enx", &options.keeps_expiry)) ||
-                   (!expiry.unit && !expiry.has_keyword && expiry.Eat(parser, "persist")));
-  }
-  parser.Require(!options.keeps_expiry || !expiry.has_keyword);
-  return options;
-}
-
 // The arithmetic of INCREX BYINT. Sums are exact, so an overflow is just a result out of bounds.
 struct IntegerCounter {
   using Number = __int128;
@@ -611,6 +577,54 @@ struct FloatCounter {
   static void Reply(Context& ctx, const Number& number) { ctx.reply.DoubleText(number.ToString()); }
 };
 
+struct IncrexOptions {
+  bool by_float = false;
+  std::optional<std::string_view> increment;
+  std::optional<std::string_view> lower;
+  std::optional<std::string_view> upper;
+  bool saturates = false;
+  ExpiryOption expiry;        // Its keyword is PERSIST.
+  bool keeps_expiry = false;  // ENX: only a key without a time to live gets one.
+};
+
+// Returns `otherwise` if there is no text. `name` is the subject of the error.
+template <typename Counter>
+typename Counter::Number ParseNumber(ArgParser& parser, std::optional<std::string_view> text,
+                                     std::string_view name,
+                                     typename Counter::Number otherwise = {}) {
+  if (text && !Counter::Parse(*text, &otherwise)) {
+    parser.Fail("ERR " + std::string(name).append(Counter::kMalformed));
+  }
+  return otherwise;
+}
+
+// No option may be repeated. The bounds are checked later, when their type is known.
+IncrexOptions ParseIncrex(ArgParser& parser) {
+  IncrexOptions options;
+  const auto eat_value = [&](std::string_view word, std::optional<std::string_view>* value) {
+    if (*value || !parser.Eat(word, 1)) return false;
+    *value = parser.Next();
+    return true;
+  };
+  ExpiryOption& expiry = options.expiry;
+  while (parser.More()) {
+    if (eat_value("byfloat", &options.increment)) {
+      options.by_float = true;
+      parser.Require(ParseNumber<FloatCounter>(parser, options.increment, "Increment").finite(),
+                     "ERR BYFLOAT increment cannot be Infinity");
+    } else if (eat_value("byint", &options.increment)) {
+      ParseNumber<IntegerCounter>(parser, options.increment, "Increment");
+    } else {
+      parser.Require(eat_value("lbound", &options.lower) || eat_value("ubound", &options.upper) ||
+                     (!options.saturates && parser.EatFlag("saturate", &options.saturates)) ||
+                     (!options.keeps_expiry && parser.EatFlag("enx", &options.keeps_expiry)) ||
+                     (!expiry.unit && !expiry.has_keyword && expiry.Eat(parser, "persist")));
+    }
+    parser.Require(!options.keeps_expiry || !expiry.has_keyword);
+  }
+  return options;
+}
+
 // Stores the new value of INCREX with the expiry that the options ask for.
 template <typename Counter>
 void StoreCounter(Context& ctx, const IncrexOptions& options, const Object* old, int64_t at_ms,
@@ -633,17 +647,10 @@ void StoreCounter(Context& ctx, const IncrexOptions& options, const Object* old,
 template <typename Counter>
 void IncrementWithin(Context& ctx, ArgParser& parser, const IncrexOptions& options) {
   using Number = typename Counter::Number;
-  const auto parse = [&](std::optional<std::string_view> text, std::string_view name,
-                         Number number) {
-    if (text && !Counter::Parse(*text, &number)) {
-      parser.Fail("ERR " + std::string(name).append(Counter::kMalformed));
-    }
-    return number;
-  };
-  const Number increment = parse(options.increment.value_or("1"), "Increment", {});
-  parser.Require(Counter::Fits(increment), "ERR BYFLOAT increment cannot be Infinity");
-  const Number lower = parse(options.lower, "LBOUND", Counter::Lowest());
-  const Number upper = parse(options.upper, "UBOUND", Counter::Highest());
+  const Number increment =
+      ParseNumber<Counter>(parser, options.increment.value_or("1"), "Increment");
+  const Number lower = ParseNumber<Counter>(parser, options.lower, "LBOUND", Counter::Lowest());
+  const Number upper = ParseNumber<Counter>(parser, options.upper, "UBOUND", Counter::Highest());
   parser.Require(!(upper < lower), "ERR LBOUND can't be greater than UBOUND");
   parser.Require(!options.keeps_expiry || options.expiry.unit,
                  "ERR ENX flag requires an expiration");
@@ -655,7 +662,8 @@ void IncrementWithin(Context& ctx, ArgParser& parser, const IncrexOptions& optio
   }
 
   StringScratch scratch;
-  const Number old = parse(object != nullptr ? StringBytes(*object, scratch) : "0", "value", {});
+  const Number old = ParseNumber<Counter>(
+      parser, object != nullptr ? StringBytes(*object, scratch) : "0", "value");
   parser.Require(Counter::Fits(old), "ERR value cannot be Infinity");
   if (!parser.Check(ctx)) return;
   const Number sum = old + increment;

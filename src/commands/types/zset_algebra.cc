@@ -11,6 +11,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/spec.h"
 #include "commands/types/collection.h"
+#include "commands/types/effects.h"
 #include "commands/types/zset.h"
 #include "keyspace/types/set_value.h"
 
@@ -238,6 +239,15 @@ void StoreZsetResult(Context& ctx) {
   StoreMembers(ctx, ctx.args[1], items);
 }
 
+// Replicas may not know AGGREGATE COUNT.
+void EffectOfCombining(const AppliedCommand& done, EffectWriter& out) {
+  ArgParser parser(done.args(), 2);
+  CombineOptions options;
+  options.weights.resize(NextNumberedKeys(parser, {}).size());
+  ParseCombineOptions(parser, ZsetOperation::kUnion, /*may_have_scores=*/false, &options);
+  options.aggregate == Aggregate::kCount ? effects::State(done, out) : effects::AsSent(done, out);
+}
+
 void Zintercard(Context& ctx) {
   ArgParser parser(ctx.args, 1);
   const Args keys = NextNumberedKeys(parser, ctx.args[0]);
@@ -315,7 +325,9 @@ constexpr CommandSpec kZsetAlgebraCommands[] = {
          {.keys = {1, 1, 1}, .key_specs = kZsetStoreKeys, .find_keys = FindStoreKeys},
          {"destination numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM | MIN | MAX | COUNT)]",
           "2.0.0", kZsetAlgebraCost, "Stores the members that at least one set has."},
-         {.growth = GrowthOfZsetStore, .events = {'z', "zunionstore", EventRule::kStores}}),
+         {.growth = GrowthOfZsetStore,
+          .events = {'z', "zunionstore", EventRule::kStores},
+          .effect = EffectOfCombining}),
     Spec("zinterstore", StoreZsetResult<ZsetOperation::kIntersection>, -4,
          kWrite | kDenyOom | kMovableKeys,
          {.keys = {1, 1, 1}, .key_specs = kZsetStoreKeys, .find_keys = FindStoreKeys},
@@ -323,6 +335,7 @@ constexpr CommandSpec kZsetAlgebraCommands[] = {
           "2.0.0", kZsetAlgebraCost, "Stores the members that all sets have."},
          {.growth = GrowthOfZsetStore,
           .events = {'z', "zinterstore", EventRule::kStores},
+          .effect = EffectOfCombining,
           .cost = CostOfIntersection}),
     Spec("zdiffstore", StoreZsetResult<ZsetOperation::kDifference>, -4,
          kWrite | kDenyOom | kMovableKeys,

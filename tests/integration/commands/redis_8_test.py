@@ -210,8 +210,9 @@ def test_random_commands_and_payloads_agree_with_redis(node, seed):
                                                   "XCFGSET s IDMP-MAXSIZE 3", "XADD s IDMP p a * f v")]
             commands += [random_command(chance) for _ in range(300)]
             for command, got, wanted in zip(commands, ours.pipeline(commands), theirs.pipeline(commands)):
-                assert redis_diff.without_times(got) == redis_diff.without_times(wanted) if command[0][0] == "X" \
-                    else got == wanted, command
+                if command[0].startswith("X"):
+                    got, wanted = map(redis_diff.without_times, (got, wanted))
+                assert got == wanted, command
             for source, target in (ours, theirs), (theirs, ours):
                 ok(target.command("RESTORE", "copy", 0, source.command("DUMP", "s")))
                 assert describe_stream(target, "copy") == describe_stream(source) == describe_stream(target)
