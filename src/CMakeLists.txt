@@ -116,10 +116,11 @@ foreach(symbol pow sprintf __sprintf_chk strcoll lua_tointeger lua_checkstack lu
   target_link_options(kiwi_script INTERFACE LINKER:--wrap=${symbol})
 endforeach()
 # The command table lists the families of all folders (server/families.cc), so the libraries from here on link in a cycle.
-kiwi_library(commands kiwi_config kiwi_rdb_values kiwi_script kiwi_client kiwi_server)
+kiwi_library(commands kiwi_config kiwi_rdb_values kiwi_client kiwi_server)
 set_target_properties(kiwi_commands PROPERTIES LINK_INTERFACE_MULTIPLICITY 4)
 kiwi_library(acl kiwi_commands)
-kiwi_library(shard/log kiwi_acl kiwi_shard_core)
+kiwi_library(scripting kiwi_acl kiwi_script)
+kiwi_library(shard/log kiwi_scripting kiwi_shard_core)
 kiwi_library(connection kiwi_acl kiwi_net)
 kiwi_library(sentinel kiwi_connection)
 kiwi_library(replication kiwi_connection kiwi_datadir)

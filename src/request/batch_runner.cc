@@ -11,15 +11,15 @@
 #include "base/thresholds.h"
 #include "base/trace.h"
 #include "commands/core/once_call.h"
-#include "commands/keys/once.h"
-#include "commands/scripting/function.h"
 #include "raft/node/entry_codec.h"
 #include "request/command_kind.h"
 #include "request/errors.h"
 #include "request/internal_write.h"
+#include "request/once.h"
 #include "request/request_path.h"
 #include "request/thread_state.h"
 #include "request/upload.h"
+#include "scripting/function.h"
 
 namespace kiwi::request {
 

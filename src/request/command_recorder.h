@@ -15,11 +15,11 @@
 #include "acl/audit_log.h"
 #include "acl/permissions.h"
 #include "base/clock.h"
-#include "commands/scripting/script_host.h"
 #include "pubsub/monitors.h"
 #include "request/batch.h"
 #include "request/stats.h"
 #include "request/transaction.h"
+#include "scripting/script_host.h"
 
 namespace kiwi::request {
 

@@ -10,10 +10,10 @@
 #include "base/clock.h"
 #include "base/hash.h"
 #include "base/thresholds.h"
-#include "commands/keys/once.h"
 #include "keyspace/uploads.h"
 #include "request/batch.h"
 #include "request/command_kind.h"
+#include "request/once.h"
 #include "request/thread_state.h"
 
 namespace kiwi::request {

@@ -8,10 +8,10 @@
 #include "base/thresholds.h"
 #include "commands/core/pubsub_view.h"
 #include "commands/core/renames.h"
-#include "commands/scripting/script_host.h"
 #include "request/errors.h"
 #include "request/thread_state.h"
 #include "script/function.h"
+#include "scripting/script_host.h"
 
 namespace kiwi::request {
 

@@ -7,13 +7,13 @@
 #include <vector>
 
 #include "commands/core/pubsub_view.h"
-#include "commands/scripting/script_call.h"
 #include "keyspace/keyspace.h"
 #include "request/admission.h"
 #include "request/batch.h"
 #include "request/command_recorder.h"
 #include "request/maxmemory.h"
 #include "request/read_path.h"
+#include "scripting/script_call.h"
 
 namespace kiwi::request {
 

@@ -19,10 +19,10 @@
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
-#include "commands/scripting/script_host.h"
 #include "keyspace/slot_states.h"
 #include "protocol/reply_check.h"
 #include "request/thread_state.h"
+#include "scripting/script_host.h"
 #include "server/components.h"
 #include "sharding/sharding.h"
 

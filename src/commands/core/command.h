@@ -160,7 +160,7 @@ struct ServerView;    // commands/core/server_view.h: the server
 class DeferredReply;  // commands/core/deferred_reply.h
 class Budget;         // commands/core/budget.h
 struct Cost;          // commands/core/budget.h
-struct ScriptRun;     // commands/scripting/script_call.h
+struct ScriptRun;     // scripting/script_call.h
 
 // Everything that a handler may use. Lives for one call.
 struct Context {

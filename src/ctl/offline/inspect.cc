@@ -13,7 +13,6 @@
 #include "backup/target.h"
 #include "base/hash.h"
 #include "base/text.h"
-#include "commands/scripting/script_call.h"
 #include "ctl/offline/logged_command.h"
 #include "ctl/offline/stored_checkpoint.h"
 #include "datadir/identity.h"
@@ -22,6 +21,7 @@
 #include "keyspace/scripts.h"
 #include "request/apply_watch.h"
 #include "request/bans.h"
+#include "scripting/script_call.h"
 
 namespace kiwi::ctl {
 namespace {

@@ -10,8 +10,8 @@
 #include "base/split_args.h"
 #include "base/text.h"
 #include "commands/core/redact.h"
-#include "commands/scripting/script_call.h"
 #include "request/bans.h"
+#include "scripting/script_call.h"
 
 namespace kiwi::ctl {
 namespace {

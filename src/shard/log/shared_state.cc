@@ -14,11 +14,11 @@
 #include "commands/core/args.h"
 #include "commands/core/redact.h"
 #include "commands/core/spec.h"
-#include "commands/scripting/function.h"
 #include "commands/types/effects.h"
 #include "keyspace/scripts.h"
 #include "keyspace/settings.h"
 #include "keyspace/slot_states.h"
+#include "scripting/function.h"
 #include "shard/log/shard_state.h"
 
 namespace kiwi::commands {

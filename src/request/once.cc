@@ -1,4 +1,4 @@
-#include "commands/keys/once.h"
+#include "request/once.h"
 
 #include <algorithm>
 #include <optional>
@@ -11,11 +11,11 @@
 #include "commands/core/handler_call.h"
 #include "commands/core/once_call.h"
 #include "commands/core/spec.h"
-#include "commands/scripting/script_call.h"
 #include "keyspace/change.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/types/string_value.h"
 #include "protocol/reply_check.h"
+#include "scripting/script_call.h"
 
 namespace kiwi::commands {
 namespace {

@@ -1,5 +1,5 @@
 // FUNCTION manages the libraries of functions that FCALL calls.
-#include "commands/scripting/function.h"
+#include "scripting/function.h"
 
 #include <algorithm>
 #include <map>

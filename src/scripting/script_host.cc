@@ -1,4 +1,4 @@
-#include "commands/scripting/script_host.h"
+#include "scripting/script_host.h"
 
 #include <algorithm>
 #include <atomic>

@@ -15,9 +15,9 @@
 #include "commands/core/cluster_mode.h"
 #include "commands/core/command.h"
 #include "commands/core/pubsub_view.h"
-#include "commands/scripting/script_call.h"
 #include "script/host.h"
 #include "script/watch.h"
+#include "scripting/script_call.h"
 
 namespace kiwi::commands {
 

@@ -1,4 +1,4 @@
-#include "commands/scripting/script_call.h"
+#include "scripting/script_call.h"
 
 #include <algorithm>
 #include <optional>
@@ -13,9 +13,9 @@
 #include "commands/core/budget.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
-#include "commands/scripting/script_host.h"
 #include "keyspace/write_checksum.h"
 #include "script/interpreter.h"
+#include "scripting/script_host.h"
 
 namespace kiwi::commands {
 namespace {

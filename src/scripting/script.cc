@@ -6,10 +6,10 @@
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/spec.h"
-#include "commands/scripting/script_call.h"
 #include "keyspace/scripts.h"
 #include "script/interpreter.h"
 #include "script/watch.h"
+#include "scripting/script_call.h"
 
 namespace kiwi::commands {
 namespace {
