@@ -45,12 +45,11 @@ void AppendRequest(const std::vector<std::string>& args, std::string* out) {
   AppendCommand({args.begin(), args.end()}, out);
 }
 
-// Returns true if either side has refused the other's certificate. A retry would not help.
-bool IsAboutCertificate(const Status& status) {
-  const std::string_view text = status.message();
-  const size_t tls = text.find(": TLS");
-  return tls != text.npos &&
-         (text.find("certificate", tls) != text.npos || text.find("unknown ca", tls) != text.npos);
+// A server that does not know AUTH quotes its arguments in the error, shortened and without line breaks.
+bool EchoesArgument(const Value& reply, std::string_view argument) {
+  const size_t size = std::min<size_t>(argument.find_first_of(std::string_view("\r\n\0", 3)), 16);
+  return reply.error_code() == "ERR" &&
+         reply.text.find(argument.substr(0, size)) != std::string::npos;
 }
 
 }  // namespace
@@ -63,9 +62,18 @@ const Value& Value::operator[](std::string_view name) const {
   return kNone;
 }
 
+std::string_view Value::error_code() const {
+  return error ? std::string_view(text).substr(0, text.find(' ')) : std::string_view();
+}
+
 int64_t Value::number() const {
   int64_t value = 0;
   return ParseInt64(text, &value) ? value : 0;
+}
+
+bool IsTransientError(const Value& reply) {
+  const std::string_view code = reply.error_code();
+  return code == "LOADING" || code == "TRYAGAIN" || code == "BUSY";
 }
 
 void AppendCommand(const std::vector<std::string_view>& args, std::string* out) {
@@ -100,11 +108,7 @@ Result<std::unique_ptr<Client>> Client::Connect(const Address& address,
   client->SetTimeout(timeout_ms);
   if (options.tls != nullptr) {
     const std::string& name = options.server_name.empty() ? address.host : options.server_name;
-    const Status started = client->StartTls(*options.tls, name);
-    if (IsAboutCertificate(started)) {
-      return Status(StatusCode::kInvalidArgument, std::string(started.message()));
-    }
-    KIWI_RETURN_IF_ERROR(started);
+    KIWI_RETURN_IF_ERROR(client->StartTls(*options.tls, name));
   }
   KIWI_RETURN_IF_ERROR(client->LogIn(options));
   return client;
@@ -114,11 +118,13 @@ Status Client::StartTls(const tls::Context& context, const std::string& server_n
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<tls::Session> session,
                         tls::Session::Connect(context, fd(), server_name));
   const Result<tls::Progress> progress = session->Handshake();
-  if (!progress.ok()) return Broken(std::string(progress.status().message()));
+  if (!progress.ok()) return progress.status().WithContext(address_);
   if (*progress != tls::Progress::kDone) return Broken("no reply to the TLS handshake");
   tls_ = std::move(session);
   // In TLS 1.3, only the first reply shows whether the server accepts this side's certificate.
-  return Command({"PING"}).status();
+  const Status pinged = Command({"PING"}).status();
+  if (pinged.ok() || tls_->error().empty()) return pinged;
+  return {StatusCode::kInvalidArgument, std::string(pinged.message())};
 }
 
 Status Client::LogIn(const ConnectOptions& options) {
@@ -127,10 +133,9 @@ Status Client::LogIn(const ConnectOptions& options) {
   if (options.user.empty()) auth.erase(auth.begin() + 1);
   KIWI_ASSIGN_OR_RETURN(const Value reply, Command(auth));
   if (!reply.error) return {};
-  // A server that does not know AUTH repeats its arguments.
-  const bool unknown = reply.text.starts_with("ERR unknown command");
+  const bool secret = EchoesArgument(reply, auth[1]);
   return {StatusCode::kInvalidArgument,
-          address_ + ": " + (unknown ? "ERR unknown command 'AUTH'" : reply.text)};
+          address_ + ": " + (secret ? "ERR the server refuses AUTH" : reply.text)};
 }
 
 void Client::SetTimeout(int64_t timeout_ms) {
@@ -154,7 +159,7 @@ Result<std::vector<Value>> Client::Exchange(size_t count) {
   if (const Status sent = SendUnsent(0); !sent.ok()) {
     // A server that refused our certificate sent an alert before it closed the connection.
     const Status received = ReadReplies(&replies);
-    return IsAboutCertificate(received) ? received : sent;
+    return !received.ok() && tls_ != nullptr && !tls_->error().empty() ? received : sent;
   }
   while (replies.size() < count) {
     if (tls_ == nullptr || !tls_->HasBuffered()) KIWI_RETURN_IF_ERROR(AwaitInput());

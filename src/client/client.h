@@ -36,8 +36,13 @@ struct Value {
 
   // Looks up a name in a map. Returns an empty value if it is absent.
   const Value& operator[](std::string_view name) const;
+  // Returns the first word of an error, such as "LOADING", or an empty string if this is no error.
+  std::string_view error_code() const;
   int64_t number() const;  // 0 if the text is not a number
 };
+
+// Returns true for an error that passes by itself: LOADING, TRYAGAIN or BUSY. The command had no effect.
+bool IsTransientError(const Value& reply);
 
 // Appends a command as RESP.
 void AppendCommand(const std::vector<std::string_view>& args, std::string* out);

@@ -7,6 +7,7 @@
 #include <cstdlib>
 #include <future>
 #include <map>
+#include <nlohmann/json.hpp>
 #include <thread>
 #include <utility>
 #include <vector>
@@ -33,7 +34,7 @@ uint64_t UnsignedField(const Value& map, std::string_view name) {
   return number;
 }
 
-// Fetches committed entries from the leader of a cluster. The class is not thread-safe.
+// Fetches committed entries from the leader of a cluster. Not thread-safe.
 class ArchiveSource {
  public:
   // `clock` must outlive the source.
@@ -65,9 +66,10 @@ constexpr int64_t kMemberConnectMs = 2000;
 Result<Value> AskArchiveSource(Client& client, const std::vector<std::string>& command) {
   KIWI_ASSIGN_OR_RETURN(Value reply, client.Command(command));
   if (!reply.error) return reply;
-  const std::string code = reply.text.substr(0, reply.text.find(' ') + 1);
-  if (code == "MISMATCH ") return Status(StatusCode::kConfig, reply.text.substr(code.size()));
-  const bool refused = code == "NOPERM " || code == "NOAUTH " || code == "ERR ";
+  const std::string_view code = reply.error_code();
+  if (code == "MISMATCH")
+    return Status(StatusCode::kConfig, reply.text.substr(reply.text.find(' ') + 1));
+  const bool refused = code == "NOPERM" || code == "NOAUTH" || code == "ERR";
   return Status(refused ? StatusCode::kInvalidArgument : StatusCode::kUnavailable, reply.text);
 }
 
@@ -103,9 +105,9 @@ Result<Value> ArchiveSource::Fetch(uint64_t generation, uint64_t index) {
   return reply;
 }
 
-// Tells all members how far the archive reaches. Each of them then keeps the later entries, in case it becomes the
-// leader, and exports the lag. A thread does this, so that a dead member does not delay the archiver.
-// The destructor makes one last attempt to send the newest mark. The class is thread-safe.
+// Tells all members the last index that the archive has. Each member keeps the later entries, in case it becomes the
+// leader, and exports the lag. A separate thread sends the marks, so that a dead member does not delay the archiver.
+// The destructor makes one last attempt to send the newest mark. Thread-safe.
 class ArchiveMarker {
  public:
   struct Mark {
@@ -134,15 +136,15 @@ class ArchiveMarker {
 
   const client::ConnectOptions connect_;
   Clock* const clock_;
-  std::map<std::string, Link> links_;  // Only the thread uses them. The key is the address.
+  std::map<std::string, Link> links_;  // By address. Used only by the thread.
 
   Mutex mu_;
-  Mark mark_ KIWI_GUARDED_BY(mu_);  // It has no nodes once the thread has taken it.
+  Mark mark_ KIWI_GUARDED_BY(mu_);  // Without nodes once the thread has taken it.
   ServiceThread thread_;            // Comes last, because it uses the other fields.
 };
 
 constexpr int64_t kMarkTimeoutMs = 2000;
-// A member that has restarted gets an unchanged mark again after this time.
+// A restart makes a member forget the mark, so an unchanged mark is repeated at this interval.
 constexpr int64_t kMarkRepeatNs = 10'000'000'000;
 
 Status ArchiveMarker::Start() {
@@ -199,15 +201,14 @@ Result<backup::Backup> FetchLeadersBackup(const ArchiverOptions& options, uint64
   if (UnsignedField(status, "generation_id") != generation) {
     return Status(StatusCode::kUnavailable, "the leader belongs to another generation");
   }
-  KIWI_ASSIGN_OR_RETURN(const Value report, FetchBackup(leader.get(), path, options.keys));
-  if (report.error) return Status(StatusCode::kUnavailable, report.text);
-  backup.index = UnsignedField(report, "index");
-  backup.term = UnsignedField(report, "term");
+  KIWI_ASSIGN_OR_RETURN(const BackupSummary summary, FetchBackup(leader.get(), path, options.keys));
+  backup.index = summary.index;
+  backup.term = summary.term;
   return backup;
 }
 
-// Returns the time from which the archive must stay restorable. The clock may have jumped, so the span between two
-// backups counts only up to a limit. A backup with a wrong time never makes an earlier one look expired.
+// Returns the time from which the archive must stay restorable. It walks back through the backups until their intervals
+// add up to the retention. Each interval is capped, so that a jump of the clock cannot expire good backups.
 int64_t RetainedSinceMs(const std::vector<backup::Backup>& backups, const ArchiverOptions& options,
                         int64_t now_ms) {
   int64_t left_ms = options.retain_s * 1000;
@@ -240,10 +241,11 @@ class Archiver {
       KIWI_ASSIGN_OR_RETURN(const bool more, Poll());
       KIWI_RETURN_IF_ERROR(FinishBackup());
       if (source_.connected() && BackupDue()) BeginBackup();
-      // Until the leader has given its stamp, it is open whether a backup is due.
+      // Without the leader's stamp, it is unknown whether a backup is due.
       if (options_.once && source_.connected() && !stamp_.empty() &&
-          manifest_.last_index >= goal_ && !backup_.valid()) {
-        PrintLine(fmt::format("archived index={}", manifest_.last_index));
+          manifest_.last_index >= once_goal_ && !backup_.valid()) {
+        Print(fmt::format("archived index={}\n", manifest_.last_index),
+              {{"index", manifest_.last_index}});
         return {};
       }
       const int64_t pause_ms = options_.once ? kOncePollMs : options_.poll_ms;
@@ -256,14 +258,14 @@ class Archiver {
   Result<bool> Poll() {
     if (!source_.connected()) {
       const Result<Value> status = source_.Connect();
-      if (!status.ok()) return Outlast(status.status());
+      if (!status.ok()) return RetryOrFail(status.status());
       if (const Status follows = OnConnected(*status); !follows.ok()) {
         source_.Disconnect();
-        return follows.code() == StatusCode::kBusy ? Outlast(follows) : follows;
+        return follows.code() == StatusCode::kBusy ? RetryOrFail(follows) : follows;
       }
     }
     const Result<Value> reply = source_.Fetch(manifest_.generation, manifest_.last_index);
-    if (!reply.ok()) return Outlast(reply.status());
+    if (!reply.ok()) return RetryOrFail(reply.status());
     last_error_.clear();
     if (!std::exchange(accepted_, true)) KIWI_RETURN_IF_ERROR(Expire());
     if ((*reply)["leads"].number() != 0) stamp_ = (*reply)["stamp"].text;
@@ -272,12 +274,13 @@ class Archiver {
     const uint64_t committed = UnsignedField(*reply, "commit_index");
     if ((*reply)["compacted"].number() != 0) {
       if (!manifest_.backups.empty() || backup_.valid()) {
-        PrintLine(fmt::format(
-            "warning: gap in the archive, the nodes have compacted these entries first={} last={}",
-            before + 1, committed));
+        PrintEvent(fmt::format("warning: gap in the archive, the nodes have compacted these "
+                               "entries first={} last={}",
+                               before + 1, committed),
+                   {{"event", "gap"}, {"first", before + 1}, {"last", committed}});
       }
       writer_.ContinueAt(committed);
-      return Poll();  // The leader must hold the next entries before a backup compacts its log.
+      return Poll();  // Fetch first, or a backup could compact the next entries away.
     }
     if (const std::string& frame = (*reply)["frame"].text; !frame.empty())
       KIWI_RETURN_IF_ERROR(writer_.Append(frame));
@@ -288,7 +291,7 @@ class Archiver {
   }
 
   Status OnConnected(const Value& status) {
-    goal_ = UnsignedField(status, "last_index");
+    once_goal_ = UnsignedField(status, "last_index");
     const raft::Membership group = {.cluster_id = UnsignedField(status, "cluster_id"),
                                     .shard = static_cast<uint32_t>(status["shard"].number()),
                                     .generation = UnsignedField(status, "generation_id")};
@@ -301,17 +304,22 @@ class Archiver {
       // The archive begins with one entry, by which it recognises its history later.
       writer_.ContinueAt(UnsignedField(status, "commit_index") - 1);
     }
-    PrintLine(
-        fmt::format("following node={} index={}", status["node_id"].text, manifest_.last_index));
+    PrintEvent(
+        fmt::format("following node={} index={}", status["node_id"].text, manifest_.last_index),
+        {{"event", "following"},
+         {"node", status["node_id"].number()},
+         {"index", manifest_.last_index}});
     return {};
   }
 
-  // Returns false, or the error if another attempt is of no use. A refusal counts as that only at the start.
-  Result<bool> Outlast(const Status& error) {
+  // Returns false to retry later, or the error if it is permanent. A refused command counts as permanent only before
+  // the first successful fetch.
+  Result<bool> RetryOrFail(const Status& error) {
     const bool refused = error.code() == StatusCode::kInvalidArgument && !accepted_;
     if (options_.once || refused || error.code() == StatusCode::kConfig) return error;
     if (std::exchange(last_error_, error.message()) != error.message())
-      PrintLine("warning: cannot fetch entries, trying again: " + last_error_);
+      PrintEvent("warning: cannot fetch entries, trying again: " + last_error_,
+                 {{"event", "fetch_failed"}, {"error", last_error_}});
     return false;
   }
 
@@ -341,15 +349,17 @@ class Archiver {
       if (options_.once) return backup.status();
       backup_pause_ms_ = std::clamp(2 * backup_pause_ms_, kBackupPauseMinMs, kBackupPauseMaxMs);
       retry_ns_ = clock_->MonotonicNs() + backup_pause_ms_ * 1'000'000;
-      PrintLine(fmt::format("warning: cannot take a backup, trying again in {} s: {}",
-                            backup_pause_ms_ / 1000, backup.status().message()));
+      PrintEvent(fmt::format("warning: cannot take a backup, trying again in {} s: {}",
+                             backup_pause_ms_ / 1000, backup.status().message()),
+                 {{"event", "backup_failed"}, {"error", backup.status().message()}});
       return {};
     }
     backup_pause_ms_ = 0;
     took_backup_ = true;
     KIWI_RETURN_IF_ERROR(writer_.AddBackup(*backup));
     KIWI_RETURN_IF_ERROR(Expire());
-    PrintLine(fmt::format("stored a backup index={} {}", backup->index, backup->stamp));
+    PrintEvent(fmt::format("stored a backup index={} {}", backup->index, backup->stamp),
+               {{"event", "backup"}, {"index", backup->index}, {"stamp", backup->stamp}});
     return {};
   }
 
@@ -364,9 +374,9 @@ class Archiver {
   ArchiveSource source_;
   ArchiveMarker marker_;
 
-  bool accepted_ = false;  // The cluster has answered a fetch for this archive.
-  uint64_t goal_ = 0;      // The leader's log ended here when the source connected.
-  std::string stamp_;      // This is the leader's last one.
+  bool accepted_ = false;   // The cluster has answered a fetch for this archive.
+  uint64_t once_goal_ = 0;  // The leader's last index when the source connected.
+  std::string stamp_;       // The leader's build, feature level and key.
   std::string last_error_;
 
   std::future<Result<backup::Backup>> backup_;

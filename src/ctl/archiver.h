@@ -13,16 +13,16 @@ namespace kiwi::ctl {
 struct ArchiverOptions {
   ClusterClientOptions cluster;
   std::string dir;
-  // The keys serve only to prove that encrypted backups load.
+  // Only for verifying that encrypted backups load.
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
   int64_t poll_ms = 1000;
   int64_t backup_every_s = 86'400;
   int64_t retain_s = 7 * 86'400;
-  bool once = false;  // The archiver stores what is committed now, takes a due backup, and returns.
+  bool once = false;  // Catch up, take a backup if one is due, and return.
 };
 
-// Prints what it does. Unless `once` is set, it outlasts all failures of nodes and networks, and returns only for an
-// error that needs an operator. The process may be killed at any moment.
+// Prints its progress. Unless `once` is set, it retries after all failures of nodes and networks, and returns only for
+// an error that needs an operator. The process may be killed at any moment.
 Status RunArchiver(const ArchiverOptions& options, Clock* clock);
 
 }  // namespace kiwi::ctl

@@ -1,30 +1,55 @@
+// Shards write their checkpoints at slightly different moments, so a slot that moved in between could be missing from
+// every file. To prevent that, all migrations are held until each shard has its checkpoint. The hold is only a lease,
+// so the result is verified as well: the files together must have the newest copy of every slot.
 #include "ctl/backup.h"
 
-#include <utility>
+#include <spdlog/fmt/fmt.h>
 
-#include "ctl/offline/stored_checkpoint.h"
+#include <algorithm>
+#include <atomic>
+#include <chrono>
+#include <cinttypes>
+#include <cstdint>
+#include <cstdio>
+#include <fstream>
+#include <functional>
+#include <future>
+#include <map>
+#include <nlohmann/json.hpp>
+#include <optional>
+#include <thread>
+#include <utility>
+#include <vector>
+
+#include "base/fields.h"
+#include "base/function_ref.h"
+#include "base/mutex.h"
+#include "base/random.h"
+#include "ctl/offline/stored_data.h"
+#include "ctl/output.h"
+#include "ctl/shards/topology.h"
+#include "shard/core/generation.h"
+#include "storage/fs/directory_lock.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
+
+// --- one file ---
+
 namespace {
 
-// Nothing has changed on the server, whatever became of the request.
+// A backup changes nothing on the server, so the error is never kAborted.
 Status Incomplete(const Status& why) {
   return {StatusCode::kNetwork,
           "the backup is not complete, and no file was left: " + std::string(why.message())};
 }
 
-Value Text(std::string text) {
-  Value value;
-  value.text = std::move(text);
-  return value;
-}
+// Gets the result of VerifyBackup and the number of the node's shard, or 0. An error rejects the file.
+using BackupCheck = std::function<Status(const std::optional<CheckpointReport>&, int64_t shard)>;
 
 // Stores `reply`, which is the first piece, and all later ones. `client` may be null if the reply is an error.
-Result<Value> StoreBackup(Result<Value> reply, Client* client, storage::NewFile& file,
-                          const std::string& path,
-                          const std::shared_ptr<const storage::Keyring>& keys,
-                          const BackupCheck& check) {
+Result<BackupSummary> StoreBackup(Result<Value> reply, Client* client, storage::NewFile& file,
+                                  const BackupKeys& keys, const BackupCheck& check) {
   uint64_t bytes = 0;
   while (reply.ok() && !reply->error && !(*reply)["piece"].text.empty()) {
     const std::string& piece = (*reply)["piece"].text;
@@ -33,42 +58,407 @@ Result<Value> StoreBackup(Result<Value> reply, Client* client, storage::NewFile&
     reply = client->Command({"RAFT.FETCH_BACKUP", std::to_string(bytes)});
   }
   if (!reply.ok()) return Incomplete(reply.status());
-  if (reply->error) return reply;
+  if (reply->error) return Status(StatusCode::kUnavailable, reply->text);
   if (bytes == 0) return Incomplete({StatusCode::kNetwork, "the node sent no data"});
   const Result<std::optional<CheckpointReport>> contents = VerifyBackup(file.partial_path(), keys);
   KIWI_RETURN_IF_ERROR(
       contents.status().WithContext("the backup does not load, and no file was left"));
   if (check) KIWI_RETURN_IF_ERROR(check(*contents, (*reply)["shard"].number()));
   KIWI_RETURN_IF_ERROR(file.Commit());
-  Value report;
-  report.list = true;
-  report.items = {Text("path"), Text(path),       Text("index"), (*reply)["index"],
-                  Text("term"), (*reply)["term"], Text("bytes"), Text(std::to_string(bytes))};
-  return report;
+  return BackupSummary{.index = static_cast<uint64_t>((*reply)["index"].number()),
+                       .term = static_cast<uint64_t>((*reply)["term"].number()),
+                       .bytes = bytes};
 }
 
-}  // namespace
-
-Result<Value> FetchBackup(ClusterClient* cluster, const std::string& path, bool stale,
-                          const std::shared_ptr<const storage::Keyring>& keys,
-                          const BackupCheck& check, const std::function<Status()>& on_begun) {
+// Fetches from the first node that answers. Calls `on_begun` once that node has written its checkpoint.
+Result<BackupSummary> FetchFromAny(ClusterClient* cluster, const std::string& path, bool stale,
+                                   const BackupKeys& keys, const BackupCheck& check,
+                                   const std::function<Status()>& on_begun = nullptr) {
   storage::NewFile file(path);
   KIWI_RETURN_IF_ERROR(file.Create());
   std::unique_ptr<Client> client;
   std::vector<std::string> begin = {"RAFT.FETCH_BACKUP", "0"};
   if (stale) begin.emplace_back("STALE");
-  Result<Value> reply = cluster->TellAny(begin, &client);
+  Result<Value> reply = cluster->SendToAny(begin, &client);
   if (on_begun && reply.ok() && !reply->error) KIWI_RETURN_IF_ERROR(on_begun());
-  return StoreBackup(std::move(reply), client.get(), file, path, keys, check);
+  return StoreBackup(std::move(reply), client.get(), file, keys, check);
 }
 
-Result<Value> FetchBackup(Client* client, const std::string& path,
-                          const std::shared_ptr<const storage::Keyring>& keys) {
+}  // namespace
+
+Result<BackupSummary> FetchBackup(Client* client, const std::string& path, const BackupKeys& keys) {
   storage::NewFile file(path);
   KIWI_RETURN_IF_ERROR(file.Create());
-  client->SetTimeout(kConversationMs);
-  return StoreBackup(client->Command({"RAFT.FETCH_BACKUP", "0"}), client, file, path, keys,
-                     nullptr);
+  client->SetTimeout(kSlowReplyMs);
+  return StoreBackup(client->Command({"RAFT.FETCH_BACKUP", "0"}), client, file, keys, nullptr);
+}
+
+// --- a folder with all shards ---
+
+namespace {
+
+constexpr char kFolderManifest[] = "/shards";
+constexpr char kFolderHeading[] = "kiwi backup of shards 1";
+
+std::string ShardFile(const std::string& folder, shard::ShardId id) {
+  return fmt::format("{}/shard-{}", folder, id);
+}
+
+struct ShardBackup {
+  shard::ShardState state;
+  uint64_t index = 0;
+  uint64_t bytes = 0;
+};
+
+Result<shard::ShardState> DumpShard(const ClusterClientOptions& options,
+                                    const std::string& cluster_id, Clock* clock) {
+  KIWI_ASSIGN_OR_RETURN(const Value reply,
+                        ClusterClient(options, clock).SendToLeader({"SHARD", "DUMP"}));
+  if (reply.error) return Status(StatusCode::kInvalidArgument, reply.text);
+  std::optional<shard::ShardDump> dump = kiwi::Decode<shard::ShardDump>(reply.text);
+  if (!dump) return Status(StatusCode::kSerialization, "the reply to SHARD DUMP is malformed");
+  if (std::to_string(dump->cluster_id) != cluster_id)
+    return Status(StatusCode::kUnavailable, "another cluster answers at its address");
+  return std::move(dump->state);
+}
+
+// Returns `after` with only the slots that the shard also owned in `before`, at the same epoch. Any checkpoint taken
+// between the two states contains these slots.
+shard::ShardState HeldThroughout(const shard::ShardState& before, shard::ShardState after) {
+  shard::SlotSet unchanged;
+  for (const shard::SlotMap::Run& run : after.directory.slots.runs()) {
+    for (const shard::SlotMap::Run& old : before.directory.slots.runs()) {
+      if (old.epoch == run.epoch)
+        unchanged = unchanged | (shard::SlotSet(old.range) & shard::SlotSet(run.range));
+    }
+  }
+  after.owned = after.owned & before.owned & unchanged;
+  after.imports.clear();
+  after.exports.clear();
+  return after;
+}
+
+// Calls `on_begun` once later migrations cannot affect the result.
+Result<ShardBackup> FetchShard(const Shard& wanted, const std::string& cluster_id,
+                               const ClusterClientOptions& options, const std::string& path,
+                               const BackupKeys& keys, Clock* clock, FunctionRef<void()> on_begun) {
+  const ClusterClientOptions access = OptionsFor(wanted, options);
+  KIWI_ASSIGN_OR_RETURN(const shard::ShardState before, DumpShard(access, cluster_id, clock));
+  shard::ShardState inside;
+  // Without the key of an encrypted file, its slots can only be estimated from the states before and after.
+  const auto estimate = [&]() -> Status {
+    KIWI_ASSIGN_OR_RETURN(const shard::ShardState after, DumpShard(access, cluster_id, clock));
+    inside = HeldThroughout(before, after);
+    on_begun();
+    return {};
+  };
+  const auto keep = [&inside](const std::optional<CheckpointReport>& contents, int64_t) {
+    if (contents) inside = contents->shard;
+    return Status();
+  };
+  ClusterClient cluster(access, clock);
+  KIWI_ASSIGN_OR_RETURN(const BackupSummary summary,
+                        FetchFromAny(&cluster, path, /*stale=*/false, keys, keep, estimate));
+  if (inside.id != wanted.id)
+    return Status(StatusCode::kUnavailable, "another shard answers at its address");
+  return ShardBackup{.state = std::move(inside), .index = summary.index, .bytes = summary.bytes};
+}
+
+// Returns the slots whose newest copy is in none of the files.
+shard::SlotSet Uncovered(const std::vector<shard::ShardState>& states) {
+  const shard::ShardState newest = {.directory = NewestDirectory(states),
+                                    .owned = shard::SlotSet::All()};
+  shard::SlotSet slots = newest.owned;
+  for (const shard::ShardState& state : states) slots = slots - HeldThroughout(newest, state).owned;
+  return slots;
+}
+
+bool HasAllShards(const std::vector<shard::ShardState>& states) {
+  return std::ranges::all_of(NewestDirectory(states).shards, [&](const shard::ShardInfo& listed) {
+    return std::ranges::count(states, listed.id, &shard::ShardState::id) != 0;
+  });
+}
+
+// Stops slots from changing owners, with SHARD HOLD. Migrations keep copying meanwhile. One thread per shard renews the
+// hold at its leader. The hold expires within seconds if this process dies, and lapses briefly after an election.
+class MigrationHold {
+ public:
+  explicit MigrationHold(Clock* clock);
+  // Releases the hold, and waits until the shards have been told.
+  ~MigrationHold();
+
+  // Sets the hold, and waits for handovers that are already under way. Call it once.
+  Status Acquire(const Topology& topology, const ClusterClientOptions& options);
+  // Thread-safe, and does not wait.
+  void Release() KIWI_EXCLUDES(mu_);
+
+ private:
+  Status SendHold(const ClusterClientOptions& shard, int64_t duration_ms) const;
+  void RenewUntilReleased(ClusterClientOptions shard);
+  // Waits until the hold is released or due for renewal. Returns true if it is released.
+  bool AwaitRelease() KIWI_EXCLUDES(mu_);
+
+  Clock* const clock_;
+  const std::string id_;
+  Mutex mu_;
+  CondVar changed_;
+  bool released_ KIWI_GUARDED_BY(mu_) = false;
+  std::vector<std::future<void>> threads_;
+};
+
+constexpr int64_t kMigrationHoldMs = 10'000;
+constexpr int64_t kHoldRenewalMs = 1000;
+
+MigrationHold::MigrationHold(Clock* clock)
+    : clock_(clock), id_(std::to_string(EntropySeed() >> 1)) {}
+
+MigrationHold::~MigrationHold() {
+  Release();
+  for (const std::future<void>& thread : threads_) thread.wait();
+}
+
+Status MigrationHold::Acquire(const Topology& topology, const ClusterClientOptions& options) {
+  std::vector<std::future<Status>> results;
+  for (const Shard& shard : topology.shards) {
+    std::promise<Status> result;
+    results.push_back(result.get_future());
+    auto hold = [this, access = OptionsFor(shard, options), result = std::move(result)]() mutable {
+      result.set_value(SendHold(access, kMigrationHoldMs));
+      RenewUntilReleased(std::move(access));
+    };
+    threads_.push_back(std::async(std::launch::async, std::move(hold)));
+  }
+  for (size_t i = 0; i < results.size(); ++i) {
+    // The backup may be complete even if a handover is stuck.
+    if (const Status status = results[i].get(); status.code() != StatusCode::kBusy)
+      KIWI_RETURN_IF_ERROR(status.WithContext(topology.shards[i].Label()));
+  }
+  return {};
+}
+
+void MigrationHold::Release() {
+  MutexLock lock(mu_);
+  released_ = true;
+  changed_.NotifyAll();
+}
+
+Status MigrationHold::SendHold(const ClusterClientOptions& shard, int64_t duration_ms) const {
+  KIWI_ASSIGN_OR_RETURN(const Value reply,
+                        ClusterClient(shard, clock_)
+                            .SendToLeader({"SHARD", "HOLD", id_, std::to_string(duration_ms)}));
+  return reply.error ? Status(StatusCode::kInvalidArgument, reply.text) : Status();
+}
+
+void MigrationHold::RenewUntilReleased(ClusterClientOptions shard) {
+  shard.timeout_ms = std::min(shard.timeout_ms, kMigrationHoldMs / 2);
+  while (!AwaitRelease()) (void)SendHold(shard, kMigrationHoldMs);
+  (void)SendHold(shard, 0);
+}
+
+bool MigrationHold::AwaitRelease() {
+  MutexLock lock(mu_);
+  if (!released_) changed_.WaitFor(mu_, std::chrono::milliseconds(kHoldRenewalMs));
+  return released_;
+}
+
+class FolderFetcher {
+ public:
+  FolderFetcher(const ClusterClientOptions& options, std::string folder, BackupKeys keys,
+                Clock* clock)
+      : options_(options), folder_(std::move(folder)), keys_(std::move(keys)), clock_(clock) {}
+
+  // A round fails only if shards were added during it, or an election has interrupted the hold.
+  Status Run() {
+    constexpr int kRoundsMax = 8;
+    for (int round = 0; round < kRoundsMax; ++round) {
+      std::this_thread::sleep_for(std::chrono::milliseconds(100 * round));
+      KIWI_ASSIGN_OR_RETURN(const Topology topology, ReadTopology(options_, clock_));
+      if (!topology.sharded()) return {StatusCode::kUnavailable, "the node knows no shards"};
+      KIWI_RETURN_IF_ERROR(FetchAll(topology));
+      std::vector<shard::ShardState> states;
+      states.reserve(backups_.size());
+      for (const auto& [id, backup] : backups_) states.push_back(backup.state);
+      if (Uncovered(states).empty() && HasAllShards(states))
+        return WriteManifest(NewestDirectory(states).slots);
+      for (const auto& [id, backup] : backups_) std::remove(ShardFile(folder_, id).c_str());
+      backups_.clear();
+    }
+    return {StatusCode::kUnavailable, "some slots are in no shard's backup; see kiwi-ctl status"};
+  }
+
+ private:
+  // Fetches several shards at once, so that the hold is short.
+  Status FetchAll(const Topology& topology) {
+    constexpr size_t kParallelMax = 16;
+    MigrationHold hold(clock_);
+    KIWI_RETURN_IF_ERROR(hold.Acquire(topology, options_));
+    std::atomic<size_t> begun = 0;
+    const auto on_begun = [&] {
+      if (++begun == topology.shards.size()) hold.Release();
+    };
+    for (auto next = topology.shards.begin(); next != topology.shards.end();) {
+      std::vector<std::pair<const Shard*, std::future<Result<ShardBackup>>>> fetches;
+      for (; next != topology.shards.end() && fetches.size() < kParallelMax; ++next) {
+        fetches.emplace_back(&*next, std::async(std::launch::async, [&, wanted = &*next] {
+          return FetchShard(*wanted, topology.cluster_id, options_, ShardFile(folder_, wanted->id),
+                            keys_, clock_, on_begun);
+        }));
+      }
+      for (auto& [wanted, fetch] : fetches) {
+        Result<ShardBackup> backup = fetch.get();
+        KIWI_RETURN_IF_ERROR(backup.status().WithContext(wanted->Label()));
+        backups_[wanted->id] = *std::move(backup);
+      }
+    }
+    return {};
+  }
+
+  Status WriteManifest(const shard::SlotMap& slots) const {
+    std::string lines;
+    Json shards = Json::array();
+    for (const auto& [id, backup] : backups_) {
+      lines += fmt::format("shard {} index={} bytes={} slots={}\n", id, backup.index, backup.bytes,
+                           slots.SlotsOf(id).ToString());
+      shards.push_back({{"id", id},
+                        {"index", backup.index},
+                        {"bytes", backup.bytes},
+                        {"slots", slots.SlotsOf(id).ToString()}});
+    }
+    KIWI_RETURN_IF_ERROR(storage::CreateFile(folder_ + kFolderManifest,
+                                             fmt::format("{}\n{}", kFolderHeading, lines)));
+    Print(lines, {{"shards", shards}});
+    return {};
+  }
+
+  const ClusterClientOptions& options_;
+  const std::string folder_;
+  const BackupKeys keys_;
+  Clock* const clock_;
+  std::map<shard::ShardId, ShardBackup> backups_;
+};
+
+// Inspects the file that a line of the manifest describes.
+Result<CheckpointReport> CheckListedShard(const std::string& folder, const std::string& line,
+                                          const BackupKeys& keys) {
+  shard::ShardId id = shard::kNoShard;
+  uint64_t index = 0;
+  if (std::sscanf(line.c_str(), "shard %" SCNu32 " index=%" SCNu64, &id, &index) != 2) {
+    return Status(StatusCode::kCorruption, folder + kFolderManifest + " is damaged");
+  }
+  const std::string path = ShardFile(folder, id);
+  KIWI_ASSIGN_OR_RETURN(CheckpointReport report, InspectCheckpoint(path, keys));
+  KIWI_RETURN_IF_ERROR(report.Loads().WithContext(path));
+  if (report.shard.id != id || report.meta.index != index) {
+    return Status(StatusCode::kCorruption, path + " belongs to another backup");
+  }
+  Print(fmt::format("checkpoint {} index={} keys={}\n", path, index, report.keys),
+        Listed("checkpoints",
+               {{"path", path}, {"index", index}, {"keys", report.keys}, {"shard", id}}));
+  return report;
+}
+
+// Returns false for a link, and for a folder with files that no backup has written.
+bool MayBeUnfinishedBackup(const std::string& path) {
+  const std::string unlinked =
+      storage::CanonicalPath(storage::ParentPath(path)) + "/" + storage::FileName(path);
+  return storage::AbsolutePath(unlinked) == storage::CanonicalPath(path) &&
+         std::ranges::all_of(storage::NamesIn(path), [&path](const std::string& name) {
+           return storage::IsRegularFile(path + "/" + name) &&
+                  (name == storage::DirectoryLock::kFileName || name.starts_with("shard"));
+         });
+}
+
+Status FetchBackupFolder(const ClusterClientOptions& options, const std::string& path,
+                         const BackupKeys& keys, Clock* clock) {
+  const std::string whole = storage::AbsolutePath(path);
+  const std::string partial = whole + storage::kPartialSuffix;
+  if (storage::Exists(whole)) return {StatusCode::kInvalidArgument, path + " exists already"};
+  // A missing parent may be a mistyped path or an unmounted disk, so it is not created.
+  if (!storage::IsDirectory(storage::ParentPath(whole))) {
+    return {StatusCode::kNotFound, "cannot create " + path + ": its folder is missing"};
+  }
+  if (whole.ends_with(storage::kPartialSuffix)) {
+    return {StatusCode::kInvalidArgument, path + " has the name of an unfinished backup"};
+  }
+  if (!MayBeUnfinishedBackup(partial)) {
+    return {StatusCode::kInvalidArgument, partial + " exists, and is no unfinished backup"};
+  }
+  KIWI_RETURN_IF_ERROR(storage::CreateDirectories(partial));
+  KIWI_ASSIGN_OR_RETURN(const auto lock, storage::DirectoryLock::Take(partial));
+  // Remove the remains of an interrupted backup.
+  for (const std::string& name : storage::NamesIn(partial)) {
+    if (name == storage::DirectoryLock::kFileName) continue;
+    KIWI_RETURN_IF_ERROR(storage::RemoveAll(partial + "/" + name));
+  }
+  Status status = FolderFetcher(options, partial, keys, clock).Run();
+  if (status.ok()) status = storage::Move(partial, whole);
+  if (status.ok()) return storage::RemoveAll(whole + "/" + storage::DirectoryLock::kFileName);
+  (void)storage::RemoveAll(partial);
+  return status.WithContext("no backup was made");
+}
+
+}  // namespace
+
+Status Backup(const ClusterClientOptions& cluster, const BackupOptions& options, Clock* clock) {
+  Report({{"path", options.path}});
+  const bool whole = !options.local && !options.stale;
+  Status why(StatusCode::kUnavailable, "the node knew no other shards");
+  if (whole) {
+    const Result<Topology> topology = ReadTopology(cluster, clock);
+    if (topology.ok() && topology->sharded())
+      return FetchBackupFolder(cluster, options.path, options.keys, clock);
+    if (!topology.ok()) why = topology.status();
+    // Without shards, a user needs no permission for SHARD STATUS.
+    if (!topology.ok() && why.code() != StatusCode::kInvalidArgument) return why;
+  }
+  // The node names its shard, because the contents of an encrypted file may be unknown.
+  const auto check = [&](const std::optional<CheckpointReport>&, int64_t shard) -> Status {
+    if (shard == 0) return {};
+    const std::string part = "the backup holds only shard " + std::to_string(shard);
+    if (whole) return why.WithContext(part);
+    PrintNote(part);
+    Report({{"shard", shard}});
+    return {};
+  };
+  ClusterClient client(cluster, clock);
+  KIWI_ASSIGN_OR_RETURN(const BackupSummary summary,
+                        FetchFromAny(&client, options.path, options.stale, options.keys, check));
+  Print(Table({{"path", options.path},
+               {"index", std::to_string(summary.index)},
+               {"term", std::to_string(summary.term)},
+               {"bytes", std::to_string(summary.bytes)}}),
+        {{"index", summary.index}, {"term", summary.term}, {"bytes", summary.bytes}});
+  return {};
+}
+
+bool IsBackupFolder(const std::string& path) {
+  return storage::Exists(path + kFolderManifest) ||
+         storage::Exists(ShardFile(path, shard::kFirstShard));
+}
+
+Status CheckBackupFolder(const std::string& path, const BackupKeys& keys) {
+  std::ifstream manifest(path + kFolderManifest);
+  std::string line;
+  uint64_t cluster_id = 0;
+  std::vector<shard::ShardState> states;
+  if (std::getline(manifest, line) && line == kFolderHeading) {
+    while (std::getline(manifest, line)) {
+      KIWI_ASSIGN_OR_RETURN(CheckpointReport report, CheckListedShard(path, line, keys));
+      if (states.empty()) cluster_id = report.meta.membership.cluster_id;
+      if (report.meta.membership.cluster_id != cluster_id)
+        return {StatusCode::kCorruption, path + " has files of different clusters"};
+      states.push_back(std::move(report.shard));
+    }
+  }
+  if (states.empty() || !HasAllShards(states)) {
+    return {StatusCode::kCorruption,
+            path + kFolderManifest + " is missing, damaged or lacks a shard"};
+  }
+  if (const shard::SlotSet slots = Uncovered(states); !slots.empty()) {
+    return {StatusCode::kCorruption, "the backup lacks the slots " + slots.ToString()};
+  }
+  PrintLine("no damage found");
+  return {};
 }
 
 }  // namespace kiwi::ctl

@@ -1,29 +1,41 @@
-// `kiwi-ctl backup`: fetches a backup of a node into a new file on this machine.
+// `kiwi-ctl backup` saves a cluster into a file, or a sharded one into a folder (docs/formats.md, "Backups of shards").
+// A backup appears under its name only when it is complete, and never replaces another.
 #pragma once
 
-#include <functional>
+#include <cstdint>
 #include <memory>
-#include <optional>
 #include <string>
 
+#include "base/clock.h"
+#include "base/status.h"
 #include "ctl/cluster_client.h"
-#include "ctl/offline/stored_checkpoint.h"
 #include "storage/crypt/keyring.h"
 
 namespace kiwi::ctl {
 
-// Gets the result of VerifyBackup and the number of the node's shard, or 0. It may reject the file.
-using BackupCheck = std::function<Status(const std::optional<CheckpointReport>&, int64_t shard)>;
+using BackupKeys = std::shared_ptr<const storage::Keyring>;
 
-// The file appears only if it passes VerifyBackup and `check`, and replaces none. Returns a map for people: path, index of the
-// last log entry that it covers, term, bytes; or the server's error. With `stale`, the backup may lack
-// acknowledged writes, and the node needs no leader. `on_begun` is called once the node has written its checkpoint.
-Result<Value> FetchBackup(ClusterClient* cluster, const std::string& path, bool stale,
-                          const std::shared_ptr<const storage::Keyring>& keys,
-                          const BackupCheck& check = nullptr,
-                          const std::function<Status()>& on_begun = nullptr);
-// Fetches a backup with all acknowledged writes over this connection, and works like the function above.
-Result<Value> FetchBackup(Client* client, const std::string& path,
-                          const std::shared_ptr<const storage::Keyring>& keys);
+struct BackupOptions {
+  std::string path;
+  bool local = false;  // Saves only the shard of the given nodes.
+  bool stale = false;  // Like `local`, but needs no leader, and may lack acknowledged writes.
+  BackupKeys keys;     // Only for verifying encrypted files.
+};
+
+// Saves and verifies a backup, and prints a summary. It removes the remains of an interrupted run.
+Status Backup(const ClusterClientOptions& cluster, const BackupOptions& options, Clock* clock);
+
+struct BackupSummary {
+  uint64_t index = 0;  // The last log entry that the backup contains.
+  uint64_t term = 0;
+  uint64_t bytes = 0;
+};
+
+// Fetches a backup with all acknowledged writes of one shard over this connection, and verifies it.
+Result<BackupSummary> FetchBackup(Client* client, const std::string& path, const BackupKeys& keys);
+
+bool IsBackupFolder(const std::string& path);
+// Fails unless all files load, match the manifest, and together cover all slots. Prints a line for each shard.
+Status CheckBackupFolder(const std::string& path, const BackupKeys& keys);
 
 }  // namespace kiwi::ctl

@@ -1,41 +1,88 @@
 #include "ctl/cluster_client.h"
 
+#include <spdlog/fmt/fmt.h>
+
 #include <algorithm>
 #include <chrono>
-#include <cstdio>
 #include <thread>
 #include <utility>
 
+#include "base/process.h"
+#include "config/ini_file.h"
+#include "config/secrets.h"
 #include "ctl/member.h"
+#include "ctl/output.h"
 
 namespace kiwi::ctl {
+
+// --- credentials ---
+
+Result<std::string> FindPassword(const std::string& given, const std::string& file) {
+  // Reading a variable also hides it from the process list, so both are always read.
+  const std::string own = ReadSecretVariable("KIWI_CTL_PASSWORD");
+  const std::string of_redis_cli = ReadSecretVariable("REDISCLI_AUTH");
+  if (!given.empty()) return given;
+  if (file.empty()) return own.empty() ? of_redis_cli : own;
+  KIWI_ASSIGN_OR_RETURN(const std::string text, config::ReadConfigFile(file));
+  const Result<config::Value> password = config::ParseSecret({}, text);
+  if (!password.ok()) return password.status().WithContext(file);
+  return password->text;
+}
+
+tls::ContextOptions ContextOptionsOf(const TlsFlags& flags) {
+  const tls::KeyPair own = {.cert_file = flags.cert,
+                            .key_file = flags.key.empty() ? flags.cert : flags.key,
+                            .key_password = ReadSecretVariable("KIWI_CTL_KEY_PASS")};
+  return {.client = own, .ca_cert_file = flags.cacert, .verify_server = !flags.insecure};
+}
+
+Status EnableTls(const TlsFlags& flags, client::ConnectOptions* connect) {
+  KIWI_ASSIGN_OR_RETURN(connect->tls, tls::Context::Load(ContextOptionsOf(flags)));
+  connect->server_name = flags.sni;
+  return {};
+}
+
+std::vector<std::string> MaskPasswords(std::vector<std::string> args) {
+  bool follows_option = false;
+  for (std::string& arg : args) {
+    const size_t equals = arg.find('=');
+    const std::string name = arg.substr(0, equals);
+    const bool secret = name == "--password" || name == "--key-command";
+    const size_t scheme_end = arg.find("://");
+    const size_t at = arg.rfind('@');
+    if (follows_option) {
+      arg = kMaskedArgument;
+    } else if (secret && equals != std::string::npos) {
+      arg.replace(equals + 1, arg.size(), kMaskedArgument);
+    } else if (at != std::string::npos && scheme_end < at) {
+      arg.replace(scheme_end + 3, at - scheme_end - 3, kMaskedArgument);
+    }
+    follows_option = !follows_option && secret && equals == std::string::npos;
+  }
+  return args;
+}
+
+// --- finding a node ---
+
 namespace {
 
 constexpr int64_t kBackoffMinMs = 50;
 constexpr int64_t kBackoffMaxMs = 1000;
 constexpr int64_t kAskMs = 2000;
-constexpr int64_t kTellFromMs = 800;  // of the pauses; by then it has tried for most of a second
+constexpr int64_t kExplainAtBackoffMs = 800;  // Reached after most of a second.
 
-bool MayTryAgain(const Value& reply) {
-  return reply.error && (reply.text.starts_with("NOTLEADER") ||
-                         reply.text.starts_with("TRYAGAIN") || reply.text.starts_with("LOADING"));
+bool IsRetryable(const Value& reply) {
+  const std::string_view code = reply.error_code();
+  return code == "NOTLEADER" || code == "TRYAGAIN" || code == "LOADING";
 }
 
-// A server that is no Kiwi, or wants another password, says the same the next time.
-Status Refusal(const Address& node, const Value& reply) {
-  const bool passing = reply.text.starts_with("LOADING") || reply.text.starts_with("TRYAGAIN");
-  return {passing ? StatusCode::kUnavailable : StatusCode::kInvalidArgument,
-          node.ToString() + ": " + reply.text};
-}
-
-Status NotKnown(const Status& broken) {
+Status OutcomeUnknown(const Status& broken) {
   return {StatusCode::kAborted, std::string(broken.message()) +
                                     "; it is not known whether the command took effect: see "
                                     "kiwi-ctl status"};
 }
 
-// Why a node that answers names no leader.
-std::string WithoutLeader(const Value& status) {
+std::string ExplainMissingLeader(const Value& status) {
   const std::string node = "node " + status["node_id"].text;
   if (status["state"].text != "serving") return node + " is " + status["write_fault"].text;
   const std::string& leader = status["leader_id"].text;
@@ -43,17 +90,17 @@ std::string WithoutLeader(const Value& status) {
   return node + " answers, but the leader, node " + leader + ", cannot be reached from here";
 }
 
-// Returns a connection to the node, and its RAFT.STATUS as the proof.
+// Returns a connection to the node, with its RAFT.STATUS in `proof`.
 Result<MemberConnection> ConnectForStatus(const Member& node, const client::ConnectOptions& connect,
                                           int64_t timeout_ms) {
   KIWI_ASSIGN_OR_RETURN(MemberConnection connection, ConnectToMember(node, connect, timeout_ms));
   if (connection.proof.list) return connection;
   KIWI_ASSIGN_OR_RETURN(connection.proof, connection.client->Command({"RAFT.STATUS"}));
-  if (connection.proof.error) return Refusal(node.address, connection.proof);
+  if (connection.proof.error) return RefusalBy(node.address, connection.proof);
   return connection;
 }
 
-// Appends the other members in a reply to RAFT.STATUS, unless `nodes` leads to them already.
+// Appends the other members in a reply to RAFT.STATUS, unless `nodes` has them already.
 void AddOtherMembers(const Value& status, std::vector<Member>* nodes) {
   for (Member& member : OtherMembers(status)) {
     const auto covers = [&member](const Member& node) {
@@ -67,6 +114,23 @@ void AddOtherMembers(const Value& status, std::vector<Member>* nodes) {
 }
 
 }  // namespace
+
+std::string CtlCommand(const ClusterClientOptions& options, const std::vector<Address>& nodes) {
+  std::vector<std::string> words = options.login_flags;
+  words.insert(words.begin(), "kiwi-ctl");
+  for (const Address& node : nodes) words.insert(words.end(), {"--node", node.ToString()});
+  return ShellCommand(words);
+}
+
+std::string NameCluster(const Value& status) {
+  const std::string& leader = status["leader_address"].text;
+  return "cluster " + status["cluster_id"].text + (leader.empty() ? "" : " at " + leader);
+}
+
+Status ErrorOf(const Value& reply) {
+  return {reply.error_code() == "UNKNOWN" ? StatusCode::kAborted : StatusCode::kInvalidArgument,
+          reply.text};
+}
 
 Result<Value> AskNode(const Address& node, const client::ConnectOptions& connect,
                       int64_t timeout_ms, const std::vector<std::string>& command) {
@@ -85,29 +149,29 @@ int64_t ClusterClient::LeftMs(int64_t deadline_ns) const {
   return std::max<int64_t>(0, (deadline_ns - clock_->MonotonicNs()) / 1'000'000);
 }
 
-bool ClusterClient::MayGoOn(int64_t deadline_ns, ::kiwi::Status* why) {
+bool ClusterClient::BackOff(int64_t deadline_ns, ::kiwi::Status* why) {
   const int64_t left_ms = LeftMs(deadline_ns);
-  if (left_ms == 0 && why->code() == StatusCode::kNetwork && !before_.ok()) {
-    // Nobody can answer in what was left of the time; the attempt before it had enough.
-    *why = before_;
+  if (left_ms == 0 && why->code() == StatusCode::kNetwork && !previous_error_.ok()) {
+    // The last attempt may have timed out only because the deadline was near, so the previous error says more.
+    *why = previous_error_;
   }
   if (why->code() == StatusCode::kInvalidArgument || left_ms == 0) return false;
-  before_ = *why;
+  previous_error_ = *why;
   backoff_ms_ = std::clamp(2 * backoff_ms_, kBackoffMinMs, kBackoffMaxMs);
-  if (backoff_ms_ >= kTellFromMs && !std::exchange(told_, true)) {
-    std::fprintf(stderr, "kiwi-ctl: %s; trying again for %d s (--timeout)\n",
-                 std::string(why->message()).c_str(), static_cast<int>((left_ms + 999) / 1000));
+  if (backoff_ms_ >= kExplainAtBackoffMs && !std::exchange(explained_, true)) {
+    PrintNote(fmt::format("{}; trying again for {} s (--timeout)", why->message(),
+                          (left_ms + 999) / 1000));
   }
   std::this_thread::sleep_for(std::chrono::milliseconds(std::min(backoff_ms_, left_ms)));
   return true;
 }
 
-Result<ClusterClient::Leader> ClusterClient::FindLeader(int64_t deadline_ns, Value* someone) {
+Result<ClusterClient::Leader> ClusterClient::FindLeader(int64_t deadline_ns, Value* follower) {
   std::vector<Member> nodes;
   nodes.reserve(options_.nodes.size());
   for (const Address& named : options_.nodes) nodes.push_back({.address = named});
   ::kiwi::Status last;
-  ::kiwi::Status refused;  // for a reason that does not pass, such as a wrong password
+  ::kiwi::Status refused;  // A permanent error, such as a wrong password.
   for (size_t i = 0; i < nodes.size(); ++i) {
     const int64_t left_ms = std::max<int64_t>(1, std::min(kAskMs, LeftMs(deadline_ns)));
     Result<MemberConnection> node = ConnectForStatus(nodes[i], options_.connect, left_ms);
@@ -124,68 +188,68 @@ Result<ClusterClient::Leader> ClusterClient::FindLeader(int64_t deadline_ns, Val
       continue;
     }
     if (node->proof["role"].text == "leader") {
-      // A change may take its time.
+      // A change of the membership may take until the deadline.
       node->client->SetTimeout(std::max<int64_t>(kAskMs, LeftMs(deadline_ns)));
       return Leader{std::move(node->client), std::move(node->proof)};
     }
     AddOtherMembers(node->proof, &nodes);
-    *someone = std::move(node->proof);
+    *follower = std::move(node->proof);
   }
   if (!refused.ok()) return refused;
-  if (!someone->list) return last;
+  if (!follower->list) return last;
   return ::kiwi::Status(
       StatusCode::kNotLeader,
-      WithoutLeader(*someone) + (last.ok() ? "" : "; " + std::string(last.message())));
+      ExplainMissingLeader(*follower) + (last.ok() ? "" : "; " + std::string(last.message())));
 }
 
 Result<Value> ClusterClient::Status(bool any) {
   const int64_t deadline_ns = clock_->MonotonicNs() + options_.timeout_ms * 1'000'000;
-  // A cluster without a majority can still be looked at; so there is no use in waiting for long.
+  // A cluster without a majority may never get a leader, and its status is still of interest.
   const int64_t patience_ns =
       clock_->MonotonicNs() + std::min<int64_t>(options_.timeout_ms, 3000) * 1'000'000;
   while (true) {
-    Value someone;
-    Result<Leader> leader = FindLeader(deadline_ns, &someone);
+    Value follower;
+    Result<Leader> leader = FindLeader(deadline_ns, &follower);
     if (leader.ok()) return std::move(leader->status);
     const int64_t now_ns = clock_->MonotonicNs();
     const bool refused = leader.status().code() == StatusCode::kInvalidArgument;
-    if (any && someone.list && (refused || now_ns > patience_ns)) return someone;
+    if (any && follower.list && (refused || now_ns > patience_ns)) return follower;
     ::kiwi::Status why = leader.status();
-    if (!MayGoOn(deadline_ns, &why)) return why;
+    if (!BackOff(deadline_ns, &why)) return why;
   }
 }
 
-Result<Value> ClusterClient::TellLeader(const std::vector<std::string>& command) {
+Result<Value> ClusterClient::SendToLeader(const std::vector<std::string>& command) {
   const int64_t deadline_ns = clock_->MonotonicNs() + options_.timeout_ms * 1'000'000;
   while (true) {
-    Value someone;
-    Result<Leader> leader = FindLeader(deadline_ns, &someone);
+    Value follower;
+    Result<Leader> leader = FindLeader(deadline_ns, &follower);
     ::kiwi::Status why = leader.status();
     if (leader.ok()) {
       Result<Value> reply = leader->client->Command(command);
       if (!reply.ok()) {
-        return NotKnown(reply.status());
+        return OutcomeUnknown(reply.status());
       }
-      if (!MayTryAgain(*reply)) return reply;
+      if (!IsRetryable(*reply)) return reply;
       why = ::kiwi::Status(StatusCode::kBusy, reply->text);
     }
-    if (!MayGoOn(deadline_ns, &why)) return why;
+    if (!BackOff(deadline_ns, &why)) return why;
   }
 }
 
 Result<std::unique_ptr<Client>> ClusterClient::ConnectToLeader() {
   const int64_t deadline_ns = clock_->MonotonicNs() + options_.timeout_ms * 1'000'000;
   while (true) {
-    Value someone;
-    Result<Leader> leader = FindLeader(deadline_ns, &someone);
+    Value follower;
+    Result<Leader> leader = FindLeader(deadline_ns, &follower);
     if (leader.ok()) return std::move(leader->client);
     ::kiwi::Status why = leader.status();
-    if (!MayGoOn(deadline_ns, &why)) return why;
+    if (!BackOff(deadline_ns, &why)) return why;
   }
 }
 
-Result<Value> ClusterClient::TellAny(const std::vector<std::string>& command,
-                                     std::unique_ptr<Client>* answered) {
+Result<Value> ClusterClient::SendToAny(const std::vector<std::string>& command,
+                                       std::unique_ptr<Client>* connection) {
   const int64_t deadline_ns = clock_->MonotonicNs() + options_.timeout_ms * 1'000'000;
   while (true) {
     ::kiwi::Status last(StatusCode::kInvalidArgument, "no node was named");
@@ -193,11 +257,12 @@ Result<Value> ClusterClient::TellAny(const std::vector<std::string>& command,
       Result<std::unique_ptr<Client>> client =
           Client::Connect(node, options_.connect, std::max<int64_t>(1, LeftMs(deadline_ns)));
       if (client.ok()) {
-        if (answered != nullptr) (*client)->SetTimeout(kConversationMs);
+        if (connection != nullptr) (*client)->SetTimeout(kSlowReplyMs);
         Result<Value> reply = (*client)->Command(command);
-        if (!reply.ok()) return answered != nullptr ? reply.status() : NotKnown(reply.status());
-        if (!MayTryAgain(*reply)) {
-          if (answered != nullptr) *answered = std::move(*client);
+        if (!reply.ok())
+          return connection != nullptr ? reply.status() : OutcomeUnknown(reply.status());
+        if (!IsRetryable(*reply)) {
+          if (connection != nullptr) *connection = std::move(*client);
           return reply;
         }
         last = ::kiwi::Status(StatusCode::kBusy, reply->text);
@@ -205,7 +270,7 @@ Result<Value> ClusterClient::TellAny(const std::vector<std::string>& command,
       }
       last = client.status();
     }
-    if (!MayGoOn(deadline_ns, &last)) return last;
+    if (!BackOff(deadline_ns, &last)) return last;
   }
 }
 

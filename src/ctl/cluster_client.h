@@ -1,4 +1,4 @@
-// Finds a reachable node, or the leader, from a few addresses of a cluster.
+// Connects kiwi-ctl to a cluster: loads its credentials, and finds a reachable node or the leader.
 #pragma once
 
 #include <memory>
@@ -6,45 +6,83 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/status.h"
 #include "client/client.h"
+#include "tls/context.h"
 
 namespace kiwi::ctl {
+
+// --- credentials ---
+
+// Returns the first that is set of `given`, the content of `file`, KIWI_CTL_PASSWORD and REDISCLI_AUTH. Fails if the
+// file cannot be read or is empty.
+Result<std::string> FindPassword(const std::string& given, const std::string& file);
+
+// The values of --cacert, --cert, --key, --sni and --insecure.
+struct TlsFlags {
+  std::string cacert = {};  // Empty means the authorities of the system.
+  std::string cert = {};
+  std::string key = {};  // Empty means that `cert` holds the key.
+  std::string sni = {};
+  bool insecure = false;
+
+  bool operator==(const TlsFlags&) const = default;
+  bool given() const { return *this != TlsFlags(); }
+};
+
+// Takes the password of the key from KIWI_CTL_KEY_PASS.
+tls::ContextOptions ContextOptionsOf(const TlsFlags& flags);
+// Loads the files, and makes `connect` use TLS.
+Status EnableTls(const TlsFlags& flags, client::ConnectOptions* connect);
+
+// Masks the values of --password and --key-command, and the logins in URLs, for the process list.
+std::vector<std::string> MaskPasswords(std::vector<std::string> args);
+
+// --- finding a node ---
 
 using client::Client;
 using client::Value;
 
-// A reply may take this long if the node writes a checkpoint first.
-inline constexpr int64_t kConversationMs = 600'000;
+// The timeout for commands that wait for a checkpoint.
+inline constexpr int64_t kSlowReplyMs = 600'000;
 
 struct ClusterClientOptions {
-  std::vector<Address> nodes;  // at least one
+  std::vector<Address> nodes;  // Not empty.
   client::ConnectOptions connect;
-  int64_t timeout_ms = 30'000;  // for all that a call tries
-  uint64_t shard =
-      0;  // If not 0, a node of another shard is passed over in the search for the leader.
+  int64_t timeout_ms = 30'000;  // Covers all attempts of one call.
+  uint64_t shard = 0;  // If not 0, the search for the leader skips the nodes of other shards.
+  std::vector<std::string> login_flags;  // The flags that set `connect`, except --password.
 };
 
-// Sends one command over a new connection. A server's error is a reply.
+// Returns the start of a command line that reaches `nodes` as this run does, for advice that can be pasted.
+std::string CtlCommand(const ClusterClientOptions& options, const std::vector<Address>& nodes);
+// Returns a name such as "cluster 17 at 10.0.0.1:6379" from a reply to RAFT.STATUS.
+std::string NameCluster(const Value& status);
+
+// Turns an error reply into kAborted if the command may have taken effect, and otherwise into kInvalidArgument.
+Status ErrorOf(const Value& reply);
+// Sends one command over a new connection. An error reply is returned as a value.
 Result<Value> AskNode(const Address& node, const client::ConnectOptions& connect,
                       int64_t timeout_ms, const std::vector<std::string>& command);
 // Appends the client addresses of the members in a reply to RAFT.STATUS, unless `nodes` has them.
 void AddMemberAddresses(const Value& status, std::vector<Address>* nodes);
 
+// Retries with a growing pause until the timeout. A refused login ends the attempts at once. Not thread-safe.
 class ClusterClient {
  public:
   ClusterClient(const ClusterClientOptions& options, Clock* clock)
       : options_(options), clock_(clock) {}
 
-  // RAFT.STATUS of the leader; if `any`, of a node that answers where no leader is found soon.
+  // Returns the leader's RAFT.STATUS. With `any`, it settles for another node's if no leader is found within 3 s.
   Result<Value> Status(bool any);
-  // Says the command to the leader, wherever that is. What surely had no effect is tried again.
-  Result<Value> TellLeader(const std::vector<std::string>& command);
-  // A connection to the leader, for commands that the caller sends by itself.
+  // Finds the leader and sends the command. It retries only after errors that prove that the command had no effect.
+  // Returns kAborted if the connection broke after sending.
+  Result<Value> SendToLeader(const std::vector<std::string>& command);
   Result<std::unique_ptr<Client>> ConnectToLeader();
-  // To the first of the nodes that answers. Nothing is said twice; while none can be reached it goes
-  // round them again. answered: gets the connection, to go on with; its replies may take long.
-  Result<Value> TellAny(const std::vector<std::string>& command,
-                        std::unique_ptr<Client>* answered = nullptr);
+  // Like SendToLeader, but uses the first of the given nodes that answers. With `connection`, the reply may take
+  // kSlowReplyMs, a broken connection is kNetwork, and the caller gets the connection for further commands.
+  Result<Value> SendToAny(const std::vector<std::string>& command,
+                          std::unique_ptr<Client>* connection = nullptr);
 
  private:
   struct Leader {
@@ -53,17 +91,18 @@ class ClusterClient {
   };
 
   int64_t LeftMs(int64_t deadline_ns) const;
-  // Sleeps, longer from time to time; tells once why, on standard error, so that nobody stares at a
-  // silent tool. False: the time is over, and `why` is the last reason that says something.
-  bool MayGoOn(int64_t deadline_ns, ::kiwi::Status* why);
-  // Once around: the nodes given, and those that they name.
-  Result<Leader> FindLeader(int64_t deadline_ns, Value* someone);
+  // Sleeps before the next attempt, and prints the reason once. Returns false if no attempt is left; `why` is then the
+  // most informative error.
+  bool BackOff(int64_t deadline_ns, ::kiwi::Status* why);
+  // Asks each given node, and each member that they name, once. `follower` gets the last status of a node that does not
+  // lead.
+  Result<Leader> FindLeader(int64_t deadline_ns, Value* follower);
 
   const ClusterClientOptions options_;
   Clock* const clock_;
   int64_t backoff_ms_ = 0;
-  bool told_ = false;
-  ::kiwi::Status before_;  // why the attempt before this one came to nothing
+  bool explained_ = false;
+  ::kiwi::Status previous_error_;
 };
 
 }  // namespace kiwi::ctl

@@ -184,9 +184,8 @@ int Import(const ImportOptions& options, Clock* clock) {
     target.CloseJournal();
     return report.missing() == 0 ? 0 : 1;
   }
-  PrintNote(
-      (target.begun() || options.finish ? "the import is not complete: " : "Kiwi is unchanged: ") +
-      std::string(status.message()));
+  Fail((target.begun() || options.finish ? "the import is not complete: " : "Kiwi is unchanged: ") +
+       std::string(status.message()));
   return status.code() == StatusCode::kAborted ? 2 : 1;
 }
 

@@ -4,8 +4,8 @@
 
 #include <algorithm>
 #include <cstdio>
-#include <iostream>
 #include <iterator>
+#include <nlohmann/json.hpp>
 
 #include "base/split_args.h"
 #include "ctl/command_reader.h"
@@ -163,12 +163,7 @@ Status ImportTarget::ConfirmLoss() const {
             loss + ", where clients may have written since an earlier cutover. If those writes " +
                 "may be lost, delete " + record};
   }
-  if (options_.yes) return {};
-  if (isatty(STDIN_FILENO) == 1) {
-    PrintNote(loss + ". Type yes to continue:");
-    if (std::string answer; std::getline(std::cin, answer) && answer == "yes") return {};
-  }
-  return {StatusCode::kInvalidArgument, loss + "; add --yes if no client has written there"};
+  return Confirm(loss + ".", options_.yes, "add --yes if no client has written there");
 }
 
 Status ImportTarget::Begin() {
@@ -280,6 +275,11 @@ void ImportTarget::Summarize() const {
               details.c_str(), static_cast<double>(clock_->MonotonicNs() - begin_ns_) / 1e9,
               more.c_str());
   std::fflush(stdout);
+  Report({{"keys", counts.AllKeys()},
+          {"libraries", counts.libraries},
+          {"expired", counts.expired},
+          {"commands", commands()},
+          {"not_imported", report_->missing()}});
 }
 
 }  // namespace kiwi::ctl

@@ -6,14 +6,15 @@
 #include <iterator>
 #include <map>
 #include <memory>
+#include <nlohmann/json.hpp>
 #include <set>
 #include <utility>
 
 #include "backup/reader.h"
+#include "ctl/backup.h"
 #include "ctl/member.h"
-#include "ctl/offline/stopped_node.h"
-#include "ctl/offline/stored_checkpoint.h"
-#include "ctl/shards/backup_folder.h"
+#include "ctl/offline/stored_data.h"
+#include "ctl/output.h"
 #include "ctl/shards/topology.h"
 #include "storage/crypt/key_file.h"
 
@@ -39,16 +40,19 @@ Result<KeyFile> OpenFilledKeyFile(const std::string& path) {
 }
 
 Status PrintKeys(const KeyFile& file) {
+  const auto print = [](storage::KeyId id, const char* role) {
+    Print(fmt::format("{:16}  {}\n", KeyName(id), role),
+          Listed("keys", {{"id", KeyName(id)}, {"role", role}}));
+  };
   const KeyIds ids = file.ids();
-  for (const storage::KeyId id : ids)
-    fmt::print("{:16}  {}\n", KeyName(id), id == ids.front() ? "encrypts" : "decrypts");
+  for (const storage::KeyId id : ids) print(id, id == ids.front() ? "encrypts" : "decrypts");
   for (const storage::KeyId id : file.retired_ids()) {
-    if (std::ranges::count(ids, id) == 0) fmt::print("{:16}  retired\n", KeyName(id));
+    if (std::ranges::count(ids, id) == 0) print(id, "retired");
   }
   return {};
 }
 
-// The name is not repeated, because it may be a key that was given in place of its id.
+// The message omits the name, in case the operator has typed a secret key in place of its id.
 Status UnknownKey(const KeyFile& file) {
   return RefuseKeyEdit("the file has no key with this id, but only " +
                        storage::KeyNames(file.ids()));
@@ -74,7 +78,7 @@ Result<std::string> KeysToAdd(const KeyOptions& options, const KeyFile& file) {
 Result<KeyIds> KeysToRetire(const KeyOptions& options, const KeyFile& file) {
   KeyIds ids = file.ids();
   for (const std::string& name : options.names) {
-    // A node begins to use the first key at any start, without asking.
+    // Any node starts to use the first key when it restarts, whatever it reports now.
     if (name == KeyName(ids.front()))
       return RefuseKeyEdit("the key " + name +
                            " encrypts new data: add another one, and rotate first");
@@ -130,9 +134,9 @@ Status CheckNoNodeNeeds(const KeyIds& retired, const KeyFile& file,
     file_in_use |= HasKeyNamed(file.ids(), status["encryption_key"].text);
     for (const storage::KeyId id : retired) {
       if (status["encryption_keys_needed"].text.find(KeyName(id)) == std::string::npos) continue;
-      return RefuseKeyEdit(
-          fmt::format("node {} still needs the key {}: run kiwi-ctl --node {} rotate-key",
-                      status["node_id"].text, KeyName(id), address));
+      return RefuseKeyEdit(fmt::format("node {} still needs the key {}: run {} rotate-key",
+                                       status["node_id"].text, KeyName(id),
+                                       CtlCommand(clusters, {*ParseAddress(address)})));
     }
   }
   if (file_in_use) return {};
@@ -175,7 +179,7 @@ Status CreateKeyFile(const KeyOptions& options) {
     KIWI_ASSIGN_OR_RETURN(const std::string key, storage::DrawMasterKey());
     KIWI_RETURN_IF_ERROR(file.PutFirst(key));
   } else {
-    fmt::print("{} has keys already, and stays as it is\n", options.file);
+    PrintLine(options.file + " has keys already, and stays as it is");
   }
   return PrintKeys(file);
 }
@@ -196,6 +200,21 @@ Status RetireKeys(const KeyOptions& options, const ClusterClientOptions& cluster
     KIWI_RETURN_IF_ERROR(file.Retire(retired));
   }
   return PrintKeys(file);
+}
+
+Status RotateKey(const ClusterClientOptions& node, Clock* clock) {
+  // A report from only one of several nodes could make the operator discard a key still in use.
+  if (node.nodes.size() > 1)
+    return RefuseKeyEdit("rotate-key takes one --node: run it for each node");
+  std::unique_ptr<Client> connection;  // Asking for it lets the reply take long.
+  KIWI_ASSIGN_OR_RETURN(const Value reply,
+                        ClusterClient(node, clock).SendToAny({"RAFT.ROTATE_KEY"}, &connection));
+  if (reply.error) return ErrorOf(reply);
+  std::string text = "this node's data need only the key " + reply["key"].text + "\n";
+  if (const std::string& unneeded = reply["unneeded"].text; !unneeded.empty())
+    text += "no longer needed, except for older backups: " + unneeded + "\n";
+  Print(text, JsonOfMap(reply));
+  return {};
 }
 
 Status ListKeyFile(const KeyOptions& options) {

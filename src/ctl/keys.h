@@ -1,5 +1,5 @@
-// `kiwi-ctl key` edits key files (docs/guides/encryption.md). Each function lists the file's keys on standard output
-// when it has succeeded, and may be interrupted and repeated.
+// `kiwi-ctl key` and `rotate-key` (docs/guides/encryption.md). The functions that take a key file list its keys when
+// they succeed. All may be interrupted and repeated.
 #pragma once
 
 #include <string>
@@ -26,5 +26,8 @@ Status AddKeys(const KeyOptions& options);
 // answer, and neither they nor `keep_for` need one of these keys.
 Status RetireKeys(const KeyOptions& options, const ClusterClientOptions& clusters, Clock* clock);
 Status ListKeyFile(const KeyOptions& options);
+
+// Makes one node rewrite its data under the first key of its file, and prints which keys it no longer needs.
+Status RotateKey(const ClusterClientOptions& node, Clock* clock);
 
 }  // namespace kiwi::ctl

@@ -18,6 +18,7 @@
 #include <fstream>
 #include <initializer_list>
 #include <memory>
+#include <nlohmann/json.hpp>
 #include <numeric>
 #include <optional>
 #include <span>
@@ -30,10 +31,8 @@
 #include "config/config.h"
 #include "config/secrets.h"
 #include "ctl/cluster_client.h"
-#include "ctl/credentials.h"
-#include "ctl/shards/directory_client.h"
-#include "ctl/shards/overview.h"
-#include "ctl/shards/slot_mover.h"
+#include "ctl/output.h"
+#include "ctl/shards/resharding.h"
 #include "ctl/shards/topology.h"
 #include "ctl/status.h"
 #include "shard/core/slots.h"
@@ -198,11 +197,11 @@ std::string Members(const LocalClusterOptions& options, size_t index) {
   return text;
 }
 
-// Of the child: becomes the server, or ends.
-[[noreturn]] void Become(std::vector<std::string> args, const std::string& log, pid_t parent) {
+// Runs in the forked child.
+[[noreturn]] void ExecServer(std::vector<std::string> args, const std::string& log, pid_t parent) {
   prctl(PR_SET_PDEATHSIG, SIGTERM);
   if (getppid() != parent) _exit(1);
-  setpgid(0, 0);  // a Ctrl-C is the parent's to pass on
+  setpgid(0, 0);  // Ctrl-C goes to the parent, which stops the nodes.
   sigset_t none;
   sigemptyset(&none);
   sigprocmask(SIG_SETMASK, &none, nullptr);
@@ -222,7 +221,7 @@ std::string Members(const LocalClusterOptions& options, size_t index) {
 
 struct Node {
   size_t id = 0;
-  pid_t pid = 0;  // 0: it has ended
+  pid_t pid = 0;  // 0 after it has exited.
   std::vector<std::string> command;
 };
 
@@ -247,7 +246,7 @@ Result<Node> StartNode(const LocalClusterOptions& options, size_t index) {
   const pid_t parent = getpid();
   const pid_t child = fork();
   if (child < 0) return Status(StatusCode::kIo, "cannot start a node process");
-  if (child == 0) Become(std::move(args), dir + ".log", parent);
+  if (child == 0) ExecServer(std::move(args), dir + ".log", parent);
   return Node{.id = index + 1, .pid = child, .command = std::move(args)};
 }
 
@@ -261,27 +260,12 @@ void StopAll(const std::vector<Node>& nodes) {
   }
 }
 
-std::string HowItEnded(int how) {
+std::string DescribeExit(int how) {
   return WIFSIGNALED(how) ? "killed by signal " + std::to_string(WTERMSIG(how))
                           : "exit code " + std::to_string(WEXITSTATUS(how));
 }
 
-// As a shell takes it.
-std::string Quoted(const std::vector<std::string>& command) {
-  std::string line;
-  for (const std::string& word : command) {
-    const bool plain = !word.empty() && word.find_first_of(" \t\n'\"\\$`*?;&|<>()#~") == word.npos;
-    std::string quoted = word;
-    for (size_t at = 0; !plain && (at = quoted.find('\'', at)) != quoted.npos; at += 4) {
-      quoted.replace(at, 1, "'\\''");
-    }
-    line += (line.empty() ? "" : " ") + (plain ? word : "'" + quoted + "'");
-  }
-  return line;
-}
-
-// Tells of the nodes that have ended since; a stopped one (SIGSTOP) has not. Returns how many there
-// were.
+// Reports the nodes that have exited since the last call, and returns their number.
 size_t ReapEnded(const LocalClusterOptions& options, std::vector<Node>* nodes) {
   size_t ended = 0;
   for (Node& node : *nodes) {
@@ -290,10 +274,12 @@ size_t ReapEnded(const LocalClusterOptions& options, std::vector<Node>* nodes) {
     node.pid = 0;
     ++ended;
     const std::vector<std::string> shown = config::MaskSecrets(node.command);
-    std::printf(
-        "\nnode %zu has exited (%s); its log: %s/node%zu.log\n"
-        "To start it again, in another terminal: %s\n",
-        node.id, HowItEnded(how).c_str(), options.dir.c_str(), node.id, Quoted(shown).c_str());
+    const std::string log = fmt::format("{}/node{}.log", options.dir, node.id);
+    PrintEvent(
+        fmt::format(
+            "\nnode {} has exited ({}); its log: {}\nTo start it again, in another terminal: {}",
+            node.id, DescribeExit(how), log, ShellCommand(shown)),
+        {{"event", "exited"}, {"node", node.id}, {"log", log}});
     if (shown != node.command) std::puts("Write your secrets in place of the asterisks.");
   }
   if (ended == 0) return 0;
@@ -337,7 +323,7 @@ Result<Value> AwaitStatus(const LocalClusterOptions& options, ClusterClientOptio
     }
     if (received > 0 && received != SIGCHLD) return Status(StatusCode::kAborted, "interrupted");
     ClusterClient client(cluster, clock);
-    Result<Value> status = any ? client.TellAny({"RAFT.STATUS"}) : client.Status(false);
+    Result<Value> status = any ? client.SendToAny({"RAFT.STATUS"}) : client.Status(false);
     const bool refused = status.status().code() == StatusCode::kInvalidArgument;
     if (status.ok() || refused || clock->MonotonicNs() > deadline_ns) return status;
   }
@@ -359,10 +345,10 @@ shard::SlotSet EqualShare(size_t index, size_t count) {
                          .last = static_cast<uint16_t>((kSlotCount * (index + 1) / count) - 1)});
 }
 
-// The file "shards" in the cluster's directory holds the layout, once all shards have their slots.
+// The content of the file "shards" in the cluster's directory, which is written once all shards have their slots.
 struct LocalLayout {
   size_t shards = 0;
-  size_t nodes = 0;  // Each shard has so many.
+  size_t nodes = 0;  // Per shard.
 
   bool operator==(const LocalLayout&) const = default;
 };
@@ -399,7 +385,7 @@ Result<std::string> ProvideLocalSecret(const std::string& dir, bool create) {
 Status JoinLocalShards(DirectoryClient* directory,
                        const std::vector<std::vector<std::string>>& others) {
   // The balancer would give the empty shards slots of its own choice.
-  KIWI_RETURN_IF_ERROR(directory->Tell({"SHARD", "BALANCER", "OFF"}).status());
+  KIWI_RETURN_IF_ERROR(directory->Send({"SHARD", "BALANCER", "OFF"}).status());
   std::vector<shard::ShardId> ids;
   for (const std::vector<std::string>& nodes : others) {
     KIWI_ASSIGN_OR_RETURN(const shard::ShardId id, directory->AddShard(nodes));
@@ -411,7 +397,7 @@ Status JoinLocalShards(DirectoryClient* directory,
         .source = shard::kFirstShard, .target = ids[i], .slots = EqualShare(i + 1, ids.size() + 1)};
     KIWI_RETURN_IF_ERROR(MoveSlots(directory, move, [](const std::string&) {}));
   }
-  return directory->Tell({"SHARD", "BALANCER", "ON"}).status();
+  return directory->Send({"SHARD", "BALANCER", "ON"}).status();
 }
 
 // Joins the shards at the first start. Later starts leave them as they are, because users may have moved slots
@@ -427,7 +413,7 @@ Status JoinShardsOnce(const LocalClusterOptions& options, Clock* clock) {
   ClusterClientOptions founder = ClientOptions(options, 0);
   founder.nodes.resize(1);
   // The node restarts as a member, so the reply may get lost.
-  const Result<Value> created = ClusterClient(founder, clock).TellAny(create);
+  const Result<Value> created = ClusterClient(founder, clock).SendToAny(create);
   if (created.ok() && created->error) return {StatusCode::kInvalidArgument, created->text};
   KIWI_RETURN_IF_ERROR(ClusterClient(founder, clock).Status(/*any=*/false).status());
   DirectoryClient directory(ClientOptions(options, 0), clock, StopIsPending);
@@ -441,7 +427,7 @@ Result<std::string> WaitServing(const LocalClusterOptions& options, const sigset
   if (options.shards == 0 && !options.extra) {
     KIWI_ASSIGN_OR_RETURN(const Value status, AwaitStatus(options, ClientOptions(options, 0),
                                                           /*any=*/false, signals, nodes, clock));
-    return DescribeGroup(status);
+    return DescribeCluster(status);
   }
   for (const int port : options.ports) {
     const ClusterClientOptions node = {.nodes = {{.host = "127.0.0.1", .port = port}},
@@ -457,10 +443,10 @@ Result<std::string> WaitServing(const LocalClusterOptions& options, const sigset
     return Status(StatusCode::kCorruption,
                   "the nodes have lost their shards; delete " + options.dir);
   }
-  return Overview::Collect(std::move(topology), first, clock).Text();
+  return DescribeShards(std::move(topology), first, clock);
 }
 
-// Until a signal says to stop, or none of the nodes is left.
+// Returns when a signal asks to stop, or when all nodes have exited.
 Status Watch(const LocalClusterOptions& options, const sigset_t& signals,
              std::vector<Node>* nodes) {
   while (true) {
@@ -515,7 +501,7 @@ Status SetUpShards(LocalClusterOptions* options) {
   return {};
 }
 
-// Returns the command that the user is to try first.
+// Returns a command to suggest as the next step.
 std::string FirstCommand(const LocalClusterOptions& options,
                          const std::vector<std::string>& tls_flags) {
   const std::string port = std::to_string(options.ports.front());
@@ -527,7 +513,7 @@ std::string FirstCommand(const LocalClusterOptions& options,
     words.insert(words.end(), {"shard", "add"});
     for (const int each : options.ports) words.push_back(RaftAddress(each));
   }
-  return Quoted(words);
+  return ShellCommand(words);
 }
 
 }  // namespace
@@ -561,13 +547,12 @@ Status RunLocalCluster(LocalClusterOptions options, Clock* clock) {
     if (table.ok()) std::fputs(table->c_str(), stdout);
   }
   if (status.ok()) {
-    std::printf(
-        "\n%zu nodes are running. Their data and logs are in %s. Try: %s\n"
-        "Each serves metrics on the port %d above its own.\n"
-        "Ctrl-C stops them; run the same command to start them again.\n",
-        nodes.size(), options.dir.c_str(), FirstCommand(options, tls_flags).c_str(),
-        kMetricsPortAbove);
-    std::fflush(stdout);
+    PrintEvent(
+        fmt::format("\n{} nodes are running. Their data and logs are in {}. Try: {}\n"
+                    "Each serves metrics on the port {} above its own.\n"
+                    "Ctrl-C stops them; run the same command to start them again.",
+                    nodes.size(), options.dir, FirstCommand(options, tls_flags), kMetricsPortAbove),
+        {{"event", "running"}, {"dir", options.dir}, {"ports", options.ports}});
     status = Watch(options, signals, &nodes);
   }
   StopAll(nodes);

@@ -1,79 +1,61 @@
 // The command line of kiwi-ctl.
+#include <spdlog/fmt/fmt.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #include <CLI/CLI.hpp>
 #include <algorithm>
+#include <cctype>
 #include <csignal>
 #include <cstdio>
 #include <cstdlib>
 #include <functional>
 #include <iterator>
 #include <map>
+#include <nlohmann/json.hpp>
 #include <optional>
 #include <set>
 #include <span>
 #include <sstream>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
+#include "base/build.h"
 #include "base/log.h"
 #include "base/process.h"
 #include "config/secrets.h"
 #include "ctl/archiver.h"
 #include "ctl/backup.h"
 #include "ctl/cluster_client.h"
-#include "ctl/credentials.h"
 #include "ctl/import.h"
 #include "ctl/keys.h"
 #include "ctl/local_cluster.h"
-#include "ctl/offline/inspect.h"
-#include "ctl/offline/salvage.h"
+#include "ctl/offline/commands.h"
 #include "ctl/output.h"
-#include "ctl/recovery/create.h"
+#include "ctl/recovery/membership.h"
 #include "ctl/recovery/recover.h"
 #include "ctl/redis_source.h"
-#include "ctl/shards/backup_folder.h"
-#include "ctl/shards/directory_client.h"
-#include "ctl/shards/overview.h"
 #include "ctl/shards/resharding.h"
 #include "ctl/shards/topology.h"
 #include "ctl/status.h"
-#include "ctl/trace.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
 namespace {
 
 constexpr char kHelpFooter[] =
-    "Run kiwi-ctl SUBCOMMAND --help for its arguments.\n"
+    "Run kiwi-ctl SUBCOMMAND --help for its arguments. Flags may stand anywhere on the line.\n"
+    "The flags above, except --yes, also come from the environment: KIWI_CTL_NODE, KIWI_CTL_TLS=1, "
+    "...\n"
     "Exit codes: 0 done, 1 refused, 2 unknown whether the command took effect.";
+constexpr char kSubcommandFooter[] =
+    "kiwi-ctl --help lists the global flags, such as --node, --json and --yes.\n";
 
 using Words = std::vector<std::string>;
 
-int Fail(std::string_view message) {
-  PrintNote(message);
-  return 1;
-}
-
-int ExitCode(const Status& status) {
-  if (status.ok()) return 0;
-  Fail(status.message());
-  return status.code() == StatusCode::kAborted ? 2 : 1;
-}
-
-int Print(const Result<Value>& reply, bool maps = false) {
-  if (!reply.ok()) return ExitCode(reply.status());
-  if (reply->error) {
-    Fail(reply->text);
-    return reply->text.starts_with("UNKNOWN") ? 2 : 1;
-  }
-  std::fputs(Describe(*reply, maps).c_str(), stdout);
-  return 0;
-}
-
-// Runs a command on data files, and returns the exit code.
+// Runs a command that uses the server's code, and hides that code's informational log lines. Returns the exit code.
 int RunOffline(const std::function<Status()>& command) {
   LogLevels levels;
   levels.fill(LogLevel::kWarn);
@@ -85,22 +67,24 @@ int RunOffline(const std::function<Status()>& command) {
 }
 
 // Returns the path of a program in the directory of this one.
-std::string Beside(const std::string& name) {
+std::string SiblingProgram(const std::string& name) {
   return storage::ParentPath(storage::CanonicalPath("/proc/self/exe")) + "/" + name;
 }
 
-int CreateCluster(LocalClusterOptions options, const client::ConnectOptions& connect) {
+int StartLocalCluster(LocalClusterOptions options, const client::ConnectOptions& connect) {
   options.connect = connect;
   options.tls |= connect.tls != nullptr;
   return ExitCode(RunLocalCluster(options, &SystemClock()));
 }
 
 int Restore(const std::string& file, const std::string& dir, const Words& server_args) {
-  Words args = {Beside("kiwi-server"), "--dir", dir, "--restore-from", file};
+  Words args = {SiblingProgram("kiwi-server"), "--dir", dir, "--restore-from", file};
   args.insert(args.end(), server_args.begin(), server_args.end());
   std::vector<char*> argv;
   for (std::string& arg : args) argv.push_back(arg.data());
   argv.push_back(nullptr);
+  // The server replaces this process, so no result can follow.
+  if (JsonEnabled()) PrintEvent("", {{"event", "starting"}, {"dir", dir}});
   execv(argv[0], argv.data());
   return Fail("cannot start " + args[0]);
 }
@@ -111,8 +95,10 @@ int Archive(const ArchiverOptions& options) {
   return RunOffline([&options] { return RunArchiver(options, &SystemClock()); });
 }
 
+// --- subcommands that send one command ---
+
 enum class Recipient : uint8_t {
-  kLeader,  // This is the leader of --node's own cluster or shard.
+  kLeader,  // The leader of the cluster or shard of --node.
   kGivenNode,
   kAllShards,  // The server passes the command to the first shard, which decides for all.
 };
@@ -126,21 +112,35 @@ struct Forwarder {
   const char* args_syntax = "";
   int args_min = 0;
   int args_max = 0;
-  bool maps = false;  // The reply is a map or a list of maps.
+  // Null if the command is always sent without asking.
+  Preview (*preview)(const Value& status, const Words& args) = nullptr;
 };
+
+Preview PreviewLoadUsers(const Value& status, const Words& /*args*/) {
+  return {.loss =
+              fmt::format("This will replace all users of {} by those in the aclfile of node {}.\n"
+                          "Users that the file lacks are deleted, and their clients disconnected.",
+                          NameCluster(status), status["node_id"].text)};
+}
+
+Preview PreviewVoid(const Value& status, const Words& args) {
+  return {.loss = fmt::format("This will skip the record {} on all nodes of {}.\n"
+                              "If a node has finished it, an acknowledged write may be undone.",
+                              args.front(), NameShard(status))};
+}
 
 constexpr int kMany = 64;
 constexpr Forwarder kRaftForwarders[] = {
     {"add", "Make a blank node a new member", "RAFT.NODE ADD", Recipient::kLeader,
-     "ID RAFT-HOST:PORT [CLIENT-HOST:PORT]", 2, 3},
+     "ID RAFT-HOST:PORT [CLIENT-HOST:PORT]", 2, 3, PreviewAdd},
     {"join", "Make --node, which must be blank, a member of a cluster", "RAFT.CLUSTER JOIN",
-     Recipient::kGivenNode, "RAFT-HOST:PORT...", 1, kMany},
+     Recipient::kGivenNode, "RAFT-HOST:PORT...", 1, kMany, PreviewJoin},
     {"address", "Set the new raft address of an unreachable member", "RAFT.NODE ADDRESS",
      Recipient::kLeader, "ID RAFT-HOST:PORT", 2, 2},
     {"promote", "Make a learner a voter now", "RAFT.NODE PROMOTE", Recipient::kLeader, "ID [force]",
-     1, 2},
+     1, 2, PreviewPromote},
     {"remove", "Remove a member permanently", "RAFT.NODE REMOVE", Recipient::kLeader, "ID [force]",
-     1, 2},
+     1, 2, PreviewRemove},
     {"transfer", "Make another member the leader", "RAFT.TRANSFER_LEADER", Recipient::kLeader,
      "[ID]", 0, 1},
     {"snapshot", "Write a checkpoint on --node and compact its log", "RAFT.SNAPSHOT",
@@ -148,16 +148,15 @@ constexpr Forwarder kRaftForwarders[] = {
     {"unban", "Allow the call of a voided record again", "RAFT.UNBAN", Recipient::kLeader,
      "INDEX:RECORD", 1, 1},
     {"load-users", "Replace the users of all nodes by the aclfile of --node", "ACL LOAD",
-     Recipient::kGivenNode},
+     Recipient::kGivenNode, "", 0, 0, PreviewLoadUsers},
 };
-constexpr Forwarder kVoid = {"", "", "RAFT.VOID", Recipient::kLeader};
+constexpr Forwarder kVoid = {"", "", "RAFT.VOID", Recipient::kLeader, "", 1, 1, PreviewVoid};
 constexpr Forwarder kFaultForwarders[] = {
     {"inject", "Inject a fault", "FAULT.INJECT", Recipient::kGivenNode, "KIND [ARGUMENT...]", 1,
      kMany},
-    {"list", "Show the active faults", "FAULT.LIST", Recipient::kGivenNode, "", 0, 0, true},
+    {"list", "Show the active faults", "FAULT.LIST", Recipient::kGivenNode},
     {"clear", "End one fault or all faults", "FAULT.CLEAR", Recipient::kGivenNode, "[ID]", 0, 1},
-    {"log", "Show the history of faults", "FAULT.LOG", Recipient::kGivenNode, "[COUNT]", 0, 1,
-     true},
+    {"log", "Show the history of faults", "FAULT.LOG", Recipient::kGivenNode, "[COUNT]", 0, 1},
 };
 constexpr Forwarder kShardForwarders[] = {
     {"drain", "Mark a shard that is to give up its slots, or take that back", "SHARD DRAIN",
@@ -167,15 +166,14 @@ constexpr Forwarder kBalancerForwarders[] = {
     {"on", "Let the balancer carry out its plans", "SHARD BALANCER ON", Recipient::kAllShards},
     {"off", "Stop the balancer; a running migration goes on", "SHARD BALANCER OFF",
      Recipient::kAllShards},
-    {"plan", "Show what the balancer would do next", "SHARD PLAN", Recipient::kAllShards, "", 0, 0,
-     true},
+    {"plan", "Show what the balancer would do next", "SHARD PLAN", Recipient::kAllShards},
 };
 constexpr Forwarder kSpareForwarders[] = {
     {"add", "Offer a running, empty node as a spare", "SHARD SPARE ADD", Recipient::kAllShards,
      "RAFT-HOST:PORT", 1, 1},
     {"remove", "Withdraw a spare", "SHARD SPARE REMOVE", Recipient::kAllShards, "RAFT-HOST:PORT", 1,
      1},
-    {"list", "Show the spares", "SHARD SPARE LIST", Recipient::kAllShards, "", 0, 0, true},
+    {"list", "Show the spares", "SHARD SPARE LIST", Recipient::kAllShards},
 };
 
 // Tells the user that a command acts on one shard only. Node ids repeat between shards, so this fails if the
@@ -194,135 +192,142 @@ Status AnnounceShard(const ClusterClientOptions& options) {
   return {};
 }
 
-int Forward(const ClusterClientOptions& options, const Forwarder& forwarder, const Words& args) {
-  if (forwarder.recipient == Recipient::kLeader) {
-    if (const Status status = AnnounceShard(options); !status.ok()) return ExitCode(status);
+// A reply is a single value, or a list of maps.
+void PrintReply(const Value& reply) {
+  if (!reply.list)
+    return Print(reply.text + "\n",
+                 {{"reply", reply.integer ? Json(reply.number()) : Json(reply.text)}});
+  std::string text;
+  Json maps = Json::array();
+  for (const Value& map : reply.items) {
+    text += (text.empty() ? "" : "\n") + DescribeMap(map);
+    maps.push_back(JsonOfMap(map));
+  }
+  Print(text, {{"reply", maps}});
+}
+
+Status Forward(const ClusterClientOptions& options, const Forwarder& forwarder, const Words& args,
+               bool yes) {
+  const bool to_leader = forwarder.recipient == Recipient::kLeader;
+  if (to_leader) KIWI_RETURN_IF_ERROR(AnnounceShard(options));
+  ClusterClient cluster(options, &SystemClock());
+  const auto send = [&](const Words& command) -> Result<Value> {
+    KIWI_ASSIGN_OR_RETURN(Value reply,
+                          to_leader ? cluster.SendToLeader(command) : cluster.SendToAny(command));
+    if (reply.error) return ErrorOf(reply);
+    return reply;
+  };
+  if (forwarder.preview != nullptr) {
+    const Result<Value> status = send({"RAFT.STATUS"});
+    // Nothing has taken effect yet, even if the connection broke.
+    if (!status.ok()) return {StatusCode::kUnavailable, std::string(status.status().message())};
+    const Preview preview = forwarder.preview(*status, args);
+    if (!preview.done.empty()) {
+      Print(preview.done + "\n", {{"reply", "OK"}});
+      return {};
+    }
+    if (!preview.loss.empty()) KIWI_RETURN_IF_ERROR(Confirm(preview.loss, yes));
   }
   std::istringstream text(forwarder.command);
   Words command(std::istream_iterator<std::string>(text), {});
   command.insert(command.end(), args.begin(), args.end());
-  ClusterClient cluster(options, &SystemClock());
-  const bool to_leader = forwarder.recipient == Recipient::kLeader;
-  return Print(to_leader ? cluster.TellLeader(command) : cluster.TellAny(command), forwarder.maps);
-}
-
-// Returns the topology as the first of `nodes` that answers knows it. If none does, it warns that the output
-// may cover only one shard, and returns a topology without shards.
-Topology TopologyOrWarning(const std::vector<Address>& nodes, const ClusterClientOptions& options) {
-  Status last;
-  for (const Address& node : nodes) {
-    Result<Topology> topology = PeekTopology(node, options);
-    if (topology.ok()) return std::move(*topology);
-    last = topology.status();
-  }
-  PrintNote("if there are other shards, they are left out: " + std::string(last.message()));
+  KIWI_ASSIGN_OR_RETURN(const Value reply, send(command));
+  PrintReply(reply);
   return {};
 }
 
-int ShowShards(Topology topology, const ClusterClientOptions& options, bool json) {
-  const Overview overview = Overview::Collect(std::move(topology), options, &SystemClock());
-  std::fputs((json ? overview.Json() + "\n" : overview.Text()).c_str(), stdout);
-  std::fflush(stdout);
-  int code = 0;
-  for (const std::string& fault : overview.Faults()) code = Fail(fault);
-  return code;
+// --- the tree of subcommands ---
+
+std::vector<const CLI::App*> Subcommands(const CLI::App& command) {
+  return command.get_subcommands([](const CLI::App*) { return true; });
 }
 
-// Returns why the only given node refuses clients, which its leader does not know, or an empty string.
-std::string RefusalOfNode(const ClusterClientOptions& options) {
-  if (options.nodes.size() != 1) return {};
-  const Result<Value> own = AskNodeStatus(options.nodes.front(), options, options.timeout_ms);
-  return own.ok() && (*own)["state"].text != "serving" ? WriteFault(*own) : std::string();
+const CLI::App* FindSubcommand(const CLI::App& command, const std::string& name) {
+  const auto found =
+      command.get_subcommands([&name](const CLI::App* each) { return each->get_name() == name; });
+  return found.empty() ? nullptr : found.front();
 }
 
-// Scripts and probes rely on the exit code, which is 1 while writes cannot commit.
-int ShowStatus(const ClusterClientOptions& options, bool json, bool local) {
-  Result<Value> status = ClusterClient(options, &SystemClock()).Status(true);
-  if (!status.ok() || status->error) return Print(status);
-  const std::string refusal = RefusalOfNode(options);
-  if (!local) {
-    // The leader knows best, and a node that is still loading knows nothing.
-    std::vector<Address> nodes = options.nodes;
-    const Result<Address> leader = ParseAddress((*status)["leader_address"].text);
-    if (leader.ok() && (*status)["role"].text == "leader") nodes.insert(nodes.begin(), *leader);
-    Topology topology = TopologyOrWarning(nodes, options);
-    if (topology.sharded()) {
-      const int code = ShowShards(std::move(topology), options, json);
-      return refusal.empty() ? code : Fail(refusal);
+// Returns true if `word` is a flag of the command or of one below it, and the next word is its value.
+bool TakesValue(const CLI::App& command, const std::string& word) {
+  if (const CLI::Option* const option = command.get_option_no_throw(word))
+    return option->get_items_expected_max() > 0;
+  return std::ranges::any_of(Subcommands(command),
+                             [&word](const CLI::App* each) { return TakesValue(*each, word); });
+}
+
+// CLI11 accepts a flag only after the subcommand that declares it, so the names of subcommands are moved to the front.
+struct SortedWords {
+  Words names;  // For example "shard", "add".
+  Words rest;
+  // The last words, which go to kiwi-server. CLI11 must not see them, because it would interpret "[::1]" and "-h".
+  Words server_args;
+};
+
+SortedWords SortWords(const CLI::App& root, const Words& words) {
+  SortedWords sorted;
+  const CLI::App* command = &root;
+  size_t positionals = 0;
+  for (auto word = words.begin(); word != words.end(); ++word) {
+    const std::string top = sorted.names.empty() ? "" : sorted.names.front();
+    if ((top == "restore" && positionals == 2) || (top == "cluster" && *word == "--")) {
+      sorted.server_args.assign(*word == "--" ? word + 1 : word, words.end());
+      break;
+    }
+    if (word->starts_with("-")) {
+      sorted.rest.push_back(*word);
+      if (TakesValue(root, *word) && word + 1 != words.end()) sorted.rest.push_back(*++word);
+    } else if (const CLI::App* const named =
+                   positionals == 0 ? FindSubcommand(*command, *word) : nullptr) {
+      sorted.names.push_back(*word);
+      command = named;
+    } else if (*word == "help" && command == &root) {
+      sorted.rest.emplace_back("--help");
+    } else {
+      sorted.rest.push_back(*word);
+      ++positionals;
     }
   }
-  AddWarnings(options, &*status);
-  std::fputs((json ? JsonOfMap(*status) + "\n" : DescribeGroup(*status)).c_str(), stdout);
-  if (!refusal.empty()) return Fail(refusal);
-  if (const std::string fault = WriteFault(*status); !fault.empty()) return Fail(fault);
-  const bool partial = !local && (*status)["sharded"].text == "yes";
-  return partial ? Fail("this is only one shard; --local asks for no more") : 0;
+  return sorted;
 }
 
-// With `local` or `stale`, it saves only the shard of --node.
-int Backup(const ClusterClientOptions& options, const std::string& path, bool local, bool stale,
-           const std::shared_ptr<const storage::Keyring>& keys) {
-  const bool whole = !local && !stale;
-  Status why(StatusCode::kUnavailable, "the node knew no other shards");
-  if (whole) {
-    const Result<Topology> topology = ReadTopology(options, &SystemClock());
-    if (!topology.ok()) why = topology.status();
-    if (topology.ok() && topology->sharded()) {
-      return ExitCode(FetchBackupFolder(options, path, keys, &SystemClock()));
-    }
-    // Without shards, a user needs no permission for SHARD STATUS.
-    if (!topology.ok() && why.code() != StatusCode::kInvalidArgument) return ExitCode(why);
+std::string FlagsOf(const CLI::App& command) {
+  std::string flags;
+  for (const CLI::Option* const option : command.get_options()) {
+    for (const std::string& name : option->get_lnames()) flags += " --" + name;
   }
-  // The contents of an encrypted file may be unknown.
-  const auto check = [&](const std::optional<CheckpointReport>&, int64_t shard) -> Status {
-    if (shard == 0) return {};
-    const std::string part = "the backup holds only shard " + std::to_string(shard);
-    if (whole) return why.WithContext(part);
-    PrintNote(part);
-    return {};
-  };
-  ClusterClient cluster(options, &SystemClock());
-  return Print(FetchBackup(&cluster, path, stale, keys, check), /*maps=*/true);
+  return flags;
 }
 
-int RotateKey(const ClusterClientOptions& options) {
-  // A report from only one of several nodes could make the operator discard a key still in use.
-  if (options.nodes.size() > 1) return Fail("rotate-key takes one --node: run it for each node");
-  std::unique_ptr<Client> client;  // With a connection of its own, the reply may take long.
-  const Result<Value> reply =
-      ClusterClient(options, &SystemClock()).TellAny({"RAFT.ROTATE_KEY"}, &client);
-  if (!reply.ok() || reply->error) return Print(reply);
-  std::printf("this node's data need only the key %s\n", (*reply)["key"].text.c_str());
-  if (const std::string unneeded = (*reply)["unneeded"].text; !unneeded.empty()) {
-    std::printf("no longer needed, except for older backups: %s\n", unneeded.c_str());
+// Appends the patterns and the cases of the completion script for `command`, whose name is `path`, and those below it.
+void DescribeForBash(const CLI::App& command, const std::string& path, std::string* patterns,
+                     std::string* cases) {
+  std::string names;
+  for (const CLI::App* const each : Subcommands(command)) {
+    names += " " + each->get_name();
+    DescribeForBash(*each, path + " " + each->get_name(), patterns, cases);
   }
-  return 0;
+  *patterns += fmt::format("{}'{}'", patterns->empty() ? "" : "|", path);
+  *cases += fmt::format("    '{}') names='{}' flags='{}' ;;\n", path, names, FlagsOf(command));
 }
 
-int ShowTrace(const ClusterClientOptions& options, const std::string& id) {
-  const auto tree = DescribeTrace(options, TopologyOrWarning(options.nodes, options), id);
-  if (tree.ok()) std::fputs(tree->c_str(), stdout);
-  return ExitCode(tree.status());
-}
-
-// Removes and returns the words for kiwi-server: those after "restore FILE DIR", or after the "--" of
-// "cluster". CLI11 must not see them, because it would interpret words such as "[::1]" and "-h".
-Words TakeServerArgs(Words* words) {
-  size_t command = 0;
-  while (command < words->size() && (*words)[command].starts_with("--")) {
-    const std::string& option = (*words)[command];
-    const bool whole =
-        option == "--tls" || option == "--insecure" || option.find('=') != option.npos;
-    command += whole ? 1 : 2;
-  }
-  if (command + 2 >= words->size()) return {};
-  const auto name = words->begin() + static_cast<std::ptrdiff_t>(command);
-  auto begin = words->end();
-  if (*name == "restore") begin = name + 3;
-  if (*name == "cluster") begin = std::find(name, words->end(), "--");
-  Words taken(begin != words->end() && *begin == "--" ? begin + 1 : begin, words->end());
-  words->erase(begin, words->end());
-  return taken;
+std::string BashCompletion(const CLI::App& root) {
+  std::string patterns;
+  std::string cases;
+  DescribeForBash(root, "kiwi-ctl", &patterns, &cases);
+  return fmt::format(R"bash(_kiwi_ctl() {{
+  local command=kiwi-ctl current=${{COMP_WORDS[COMP_CWORD]}} word names flags
+  for word in "${{COMP_WORDS[@]:1:COMP_CWORD-1}}"; do
+    case "$command $word" in {}) command="$command $word" ;; esac
+  done
+  case $command in
+{}  esac
+  [[ $current == -* ]] && names="$flags{}"
+  mapfile -t COMPREPLY < <(compgen -W "$names" -- "$current")
+}}
+complete -o default -F _kiwi_ctl kiwi-ctl
+)bash",
+                     patterns, cases, FlagsOf(root));
 }
 
 // Declares the flags of redis-cli for TLS, whose names begin with `prefix`.
@@ -342,7 +347,8 @@ class CommandLine {
  public:
   CommandLine() {
     app_.require_subcommand(0, 1);
-    AddConnectionOptions();
+    app_.fallthrough();  // Subcommands inherit this, and so accept the global flags.
+    AddGlobalOptions();
     AddInspection();
     for (const Forwarder& forwarder : kRaftForwarders) AddForwarder(&app_, forwarder);
     AddShards();
@@ -355,37 +361,34 @@ class CommandLine {
     AddImport();
     AddFault();
     AddLocalCluster();
+    AddCompletion();
     app_.footer(kHelpFooter);  // Subcommands would inherit the footer if it were set earlier.
   }
 
   // Returns the exit code. `argv` does not include the program's name.
   int Run(std::span<char*> argv) {
-    Words words(argv.begin(), argv.end());
-    local_.server_args = TakeServerArgs(&words);
-    OverwriteArguments(argv, MaskPasswords(words));
-    OverwriteArguments(argv.last(local_.server_args.size()),
-                       config::MaskSecrets(local_.server_args));
-    if (!words.empty() && words[0] == "help") words[0] = "--help";
+    const Words given(argv.begin(), argv.end());
+    const SortedWords sorted = SortWords(app_, given);
+    local_.server_args = sorted.server_args;
+    OverwriteArguments(argv, MaskPasswords(given));
+    OverwriteArguments(argv.last(sorted.server_args.size()),
+                       config::MaskSecrets(sorted.server_args));
 
-    const std::string overview = app_.help();
+    Words words = sorted.names;
+    words.insert(words.end(), sorted.rest.begin(), sorted.rest.end());
+    std::string error;
     try {
       app_.parse(Words(words.rbegin(), words.rend()));  // CLI11 takes the words from the back.
     } catch (const CLI::CallForHelp&) {
-      const std::string details = app_.get_subcommands().empty() ? "" : "\n" + app_.help();
-      std::fputs((overview + details).c_str(), stdout);
+      std::fputs((app_.help() + (sorted.names.empty() ? "" : kSubcommandFooter)).c_str(), stdout);
       return 0;
-    } catch (const CLI::ExtrasError&) {
-      // CLI11's message repeats the arguments, which may include a password.
-      return Fail("unknown command, or unexpected arguments; see kiwi-ctl --help");
-    } catch (const CLI::ParseError& error) {
-      return Fail(std::string(error.what()) + "; see kiwi-ctl --help");
+    } catch (const CLI::ParseError& failure) {
+      error = DescribeMistake(failure);
     }
-    if (!action_) {
-      std::fputs(overview.c_str(), stderr);
-      return 1;
-    }
-    const Status status = CompleteConnection();
-    return status.ok() ? action_() : Fail(status.message());
+    if (json_ || std::ranges::count(words, "--json") != 0) EnableJson();
+    if (error.empty()) return FinishOutput(RunAction());
+    const std::string command = sorted.names.empty() ? "" : ShellCommand(sorted.names) + " ";
+    return FinishOutput(Fail(error + "; see kiwi-ctl " + command + "--help"));
   }
 
  private:
@@ -394,6 +397,48 @@ class CommandLine {
   CLI::App* Add(CLI::App* parent, const char* name, const char* description, Action action) {
     CLI::App* const command = parent->add_subcommand(name, description);
     return command->callback([this, selected = std::move(action)] { action_ = selected; });
+  }
+
+  // CLI11's message about unexpected words repeats them, and one of them may be a password.
+  std::string DescribeMistake(const CLI::ParseError& failure) const {
+    for (const std::string& word : app_.remaining(/*recurse=*/true)) {
+      if (word.starts_with("--") && word != "--")
+        return "unknown flag " + word.substr(0, word.find('='));
+    }
+    if (dynamic_cast<const CLI::ExtrasError*>(&failure) == nullptr) return failure.what();
+    return app_.get_subcommands().empty() ? "unknown subcommand" : "unexpected arguments";
+  }
+
+  int RunAction() {
+    if (version_) {
+      Print(fmt::format("kiwi-ctl {} build={}\n", kKiwiVersion, BuildId()),
+            {{"version", kKiwiVersion}, {"build", BuildId()}});
+      return 0;
+    }
+    if (!action_) {
+      std::fputs(app_.help().c_str(), stderr);
+      return Fail("name a subcommand");
+    }
+    const Status status = CompleteConnection();
+    return status.ok() ? action_() : Fail(status.message());
+  }
+
+  // Leaves out TLS flags that serve only raft ports or the source of an import.
+  Words LoginFlags() const {
+    Words flags;
+    const auto add = [&flags](const char* name, const std::string& value) {
+      if (!value.empty()) flags.insert(flags.end(), {name, value});
+    };
+    add("--user", connection_.connect.user);
+    add("--password-file", password_file_);
+    if (!tls_) return flags;
+    flags.emplace_back("--tls");
+    add("--cacert", tls_flags_.cacert);
+    add("--cert", tls_flags_.cert);
+    add("--key", tls_flags_.key);
+    add("--sni", tls_flags_.sni);
+    if (tls_flags_.insecure) flags.emplace_back("--insecure");
+    return flags;
   }
 
   Status CompleteConnection() {
@@ -406,10 +451,11 @@ class CommandLine {
     }
     connection_.timeout_ms = int64_t{timeout_s_} * 1000;
     KIWI_ASSIGN_OR_RETURN(connection_.connect.password, FindPassword(password_, password_file_));
+    connection_.login_flags = LoginFlags();
     return CompleteTls();
   }
 
-  // A flag that has no effect is refused, because its user believes that the traffic is encrypted.
+  // TLS flags without TLS are refused, because their user believes that the traffic is encrypted.
   Status CompleteTls() {
     const bool source_tls = IsTlsUrl(import_.source);
     if (source_tls_flags_.given() && !source_tls) {
@@ -426,14 +472,16 @@ class CommandLine {
             "--cacert, --cert, --key, --sni and --insecure need --tls"};
   }
 
-  void AddConnectionOptions() {
+  void AddGlobalOptions() {
     app_.add_option("--node", nodes_, "Any member (default 127.0.0.1:6379); may be repeated")
         ->option_text("HOST:PORT")
+        ->delimiter(',')
         ->allow_extra_args(false);
     app_.add_option("--user", connection_.connect.user, "Log in as this ACL user")
         ->option_text("NAME")
         ->take_last();
-    app_.add_option("--password", password_, "Prefer --password-file, or set REDISCLI_AUTH")
+    app_.add_option("--password", password_,
+                    "Prefer --password-file, or set KIWI_CTL_PASSWORD or REDISCLI_AUTH")
         ->option_text("PASSWORD")
         ->take_last();
     app_.add_option("--password-file", password_file_, "Read the password from this file")
@@ -446,23 +494,56 @@ class CommandLine {
         ->option_text("SECONDS")
         ->check(CLI::Range(1, 86'400))
         ->take_last();
+    app_.add_flag("--json", json_, "Print JSON objects, one per line; the last is the result");
+    BindToEnvironment();
+    // These come last to have no variables. Consent must be given for each command.
+    app_.add_flag("-y,--yes", yes_, "Do not ask before deleting data or lowering redundancy");
+    app_.add_flag("--version", version_, "Print the version and exit");
+  }
+
+  // Lets KIWI_CTL_PASSWORD_FILE stand for --password-file, and so on. FindPassword reads the password's variable.
+  void BindToEnvironment() {
+    for (CLI::Option* const option : app_.get_options()) {
+      std::string name = option->get_lnames().front();
+      if (name == "help" || name == "password") continue;
+      std::ranges::transform(name, name.begin(), [](char c) {
+        return c == '-' ? '_' : static_cast<char>(std::toupper(c));
+      });
+      option->envname("KIWI_CTL_" + name);
+    }
+  }
+
+  void AddCompletion() {
+    CLI::App* const command =
+        Add(&app_, "completion", "Print a script that completes subcommands and flags", [this] {
+          const std::string script = BashCompletion(app_);
+          Print(script, {{"script", script}});
+          return 0;
+        });
+    command->add_option("shell", "The shell")
+        ->option_text("bash")
+        ->check(CLI::IsMember({"bash"}))
+        ->required();
+    command->footer(
+        "The package installs this script. Elsewhere: source <(kiwi-ctl completion bash)");
   }
 
   void AddInspection() {
-    CLI::App* const status =
-        Add(&app_, "status", "Show members and their lag; exit with 1 while writes cannot commit",
-            [this] { return ShowStatus(connection_, json_, only_own_shard_); });
-    status->add_flag("--json", json_, "Print JSON instead of a table");
+    CLI::App* const status = Add(
+        &app_, "status", "Show the members, and whether the cluster is healthy, degraded or down",
+        [this] { return ShowStatus(connection_, only_own_shard_, &SystemClock()); });
+    status->footer(
+        "Exit codes: 0 healthy, 3 degraded, 1 down (some writes cannot commit) or unreachable.");
     status->add_flag("--local", only_own_shard_, "Show and judge only the shard of --node");
 
     CLI::App* const trace = Add(&app_, "trace", "Show the steps of traced requests on all nodes",
-                                [this] { return ShowTrace(connection_, trace_id_); });
+                                [this] { return ExitCode(ShowTrace(connection_, trace_id_)); });
     trace->add_option("id", trace_id_, "The id that a client set with CLIENT TRACE")->required();
   }
 
   void AddForwarder(CLI::App* parent, const Forwarder& forwarder) {
     CLI::App* const command = Add(parent, forwarder.name, forwarder.description, [this, forwarder] {
-      return Forward(connection_, forwarder, args_);
+      return ExitCode(Forward(connection_, forwarder, args_, yes_));
     });
     if (forwarder.args_max == 0) return;
     command->add_option("argument", args_)
@@ -503,12 +584,12 @@ class CommandLine {
         AddResharding(group, "remove", "Move all slots away from a shard, and remove it",
                       [this](DirectoryClient* d) -> Status {
                         if (shard_id_ != shard::kNoShard)
-                          return RemoveShard(d, shard_id_, dry_run_);
+                          return RemoveShard(d, shard_id_, dry_run_, yes_);
                         if (shard_node_.empty()) {
                           return {StatusCode::kInvalidArgument, "name a shard, or give --at"};
                         }
                         KIWI_ASSIGN_OR_RETURN(const Address node, ParseAddress(shard_node_));
-                        return RemoveShardAt(d, node, dry_run_);
+                        return RemoveShardAt(d, node, dry_run_, yes_);
                       });
     CLI::Option* const id = remove->add_option("id", shard_id_, "The number of the shard");
     remove->add_option("--at", shard_node_, "Remove the shard that has this node, if there is one")
@@ -537,7 +618,7 @@ class CommandLine {
         ->option_text("COMMAND");
   }
 
-  // Runs `action` with the keys in source_.
+  // Loads the master keys into `source_`, and runs `action`.
   int WithKeys(const Action& action) {
     const char* const file = std::getenv("KIWI_KEY_FILE");
     if (key_source_.empty() && file != nullptr) key_source_.file = file;
@@ -565,13 +646,14 @@ class CommandLine {
         "With tls-cluster, give --cert, --key and --cacert of a node.\n"
         "You may interrupt this command, and run it again.");
     command->preparse_callback([this](size_t) { uses_raft_ports_ = true; });
-    return command->fallthrough();
+    return command;
   }
 
   void AddCreateAndReplace() {
-    CLI::App* const create = AddOnRaftPorts(
-        "create", "Make a cluster of blank nodes, unless they form one",
-        [this] { return RunOffline([this] { return CreateGroup(raft_, file_, record_only_); }); });
+    CLI::App* const create =
+        AddOnRaftPorts("create", "Make a cluster of blank nodes, unless they form one", [this] {
+          return RunOffline([this] { return CreateCluster(raft_, file_, record_only_); });
+        });
     create
         ->add_option("--record", file_,
                      "Keep the founding record here; while it exists, no other is made")
@@ -582,7 +664,7 @@ class CommandLine {
     CLI::App* const replace =
         Add(&app_, "replace", "Bar a member's disk, and give its place to another", [this] {
           const Status one = AnnounceShard(connection_);
-          return ExitCode(one.ok() ? ReplaceMember(connection_, args_) : one);
+          return ExitCode(one.ok() ? ReplaceMember(connection_, args_, yes_) : one);
         });
     replace->add_option("argument", args_)
         ->option_text("ID [RAFT-HOST:PORT]")
@@ -593,7 +675,9 @@ class CommandLine {
   void AddRecover() {
     CLI::App* const command = AddOnRaftPorts(
         "recover", "Go on after a loss, or go back to a backup; shows a plan first", [this] {
-          if (!void_position_.empty()) return Forward(connection_, kVoid, {void_position_});
+          if (!void_position_.empty())
+            return ExitCode(Forward(connection_, kVoid, {void_position_}, yes_));
+          recover_.yes = yes_ && recover_.plan.empty();
           recover_.keys = source_.keys;
           return RunOffline([this] { return Recover(raft_, recover_); });
         });
@@ -619,9 +703,8 @@ class CommandLine {
         ->check(CLI::Range(1, 10'000));
     command->add_flag("--waive", recover_.waive, "Let a shard serve without its witness")
         ->excludes("--from", "--from-node", "--empty", "--set-password-file");
-    command->add_flag("--yes", recover_.yes, "Carry out the plan without asking");
-    add("--plan", recover_.plan, "HASH", "Carry out the plan if it has this hash")
-        ->excludes("--yes");
+
+    add("--plan", recover_.plan, "HASH", "Carry out the plan if it has this hash; overrides --yes");
     add("--void", void_position_, "INDEX:RECORD", "Skip the record at which the cluster is stuck")
         ->excludes("--from", "--from-node", "--empty", "--set-password-file", "--waive");
     AddKeyOptions(command);
@@ -659,18 +742,21 @@ class CommandLine {
     add_command("list", "Show the ids of the keys", ListKeyFile);
 
     Add(&app_, "rotate-key", "Rewrite the data of --node under the first key of its key file",
-        [this] { return RotateKey(connection_); });
+        [this] { return ExitCode(RotateKey(connection_, &SystemClock())); });
   }
 
   void AddBackupAndRestore() {
     CLI::App* const backup = Add(&app_, "backup", "Save a backup of the cluster", [this] {
-      return WithKeys(
-          [this] { return Backup(connection_, file_, only_own_shard_, stale_, source_.keys); });
+      return WithKeys([this] {
+        backup_.keys = source_.keys;
+        return ExitCode(Backup(connection_, backup_, &SystemClock()));
+      });
     });
-    backup->add_option("file", file_, "A new file on this machine, or a new folder for shards")
+    backup
+        ->add_option("file", backup_.path, "A new file on this machine, or a new folder for shards")
         ->required();
-    backup->add_flag("--local", only_own_shard_, "Save only the shard of --node, into a file");
-    backup->add_flag("--stale", stale_,
+    backup->add_flag("--local", backup_.local, "Save only the shard of --node, into a file");
+    backup->add_flag("--stale", backup_.stale,
                      "Save what the node has, although it may lack acknowledged writes");
     AddKeyOptions(backup);
 
@@ -679,7 +765,7 @@ class CommandLine {
     restore->add_option("file", file_, "The backup, or the directory of the archive")->required();
     restore->add_option("dir", dir_, "A new data directory")->required();
     restore->footer(
-        "Further arguments go to kiwi-server, among them:\n"
+        "All words after DIR go to kiwi-server, among them:\n"
         "  --until-index INDEX[:RECORD]  Stop before this command of the archive\n"
         "  --until-time TIME             Stop before this time, such as 2026-03-01T12:00:00Z\n"
         "  --keep-ttl                    Give keys the time to live that they had left then");
@@ -761,6 +847,7 @@ class CommandLine {
   void AddImport() {
     CLI::App* const command = Add(&app_, "import", "Copy all data of Redis or Valkey", [this] {
       import_.cluster = connection_;
+      import_.yes = yes_;
       return Import(import_, &SystemClock());
     });
     CLI::Option* const source = command->add_option(
@@ -778,7 +865,6 @@ class CommandLine {
         ->needs("--follow");
     command->add_flag("--flush", import_.flush, "Delete the keys in Kiwi first");
     command->add_flag("--replace", import_.replace, "Overwrite keys that Kiwi has already");
-    command->add_flag("--yes", import_.yes, "Do not ask before --flush or --replace");
     command->add_flag("--keep-going", import_.keep_going, "List and skip what cannot be imported");
     command->add_flag("--only-this-node", import_.only_this_node,
                       "Leave out the other masters of a Redis Cluster");
@@ -808,7 +894,7 @@ class CommandLine {
     cluster->require_subcommand(1);
     CLI::App* const create =
         Add(cluster, "create", "Run three nodes, or several shards, until Ctrl-C",
-            [this] { return CreateCluster(local_, connection_.connect); });
+            [this] { return StartLocalCluster(local_, connection_.connect); });
     create->add_option("--dir", local_.dir, "Directory for data and logs")->capture_default_str();
     CLI::Option* const shards =
         create->add_option("--shards", local_.shards, "Spread the keys over so many shards")
@@ -856,13 +942,15 @@ class CommandLine {
   bool record_only_ = false;
   RecoverOptions recover_;
   std::string void_position_;
-  LocalClusterOptions local_{.server = Beside("kiwi-server")};
+  LocalClusterOptions local_{.server = SiblingProgram("kiwi-server")};
   Words args_;
   std::string file_;
-  bool stale_ = false;
+  BackupOptions backup_;
   std::string dir_;
   std::string trace_id_;
   bool json_ = false;
+  bool yes_ = false;
+  bool version_ = false;
   bool only_own_shard_ = false;
   std::string shard_node_;
   std::vector<std::string> shard_nodes_;

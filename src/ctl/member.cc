@@ -66,6 +66,11 @@ std::vector<Member> OtherMembers(const client::Value& raft_status) {
   return members;
 }
 
+Status RefusalBy(const Address& server, const client::Value& error) {
+  return {client::IsTransientError(error) ? StatusCode::kUnavailable : StatusCode::kInvalidArgument,
+          server.ToString() + ": " + error.text};
+}
+
 Result<MemberConnection> ConnectToMember(const Member& member,
                                          const client::ConnectOptions& connect,
                                          int64_t timeout_ms) {
@@ -81,16 +86,12 @@ Result<MemberConnection> ConnectToMember(const Member& member,
 
   KIWI_ASSIGN_OR_RETURN(connection.proof,
                         connection.client->Command(IdentityQuestion(wanted.kind)));
-  const std::string address = member.address.ToString();
-  if (const std::string& text = connection.proof.text; connection.proof.error) {
-    const bool passing =
-        text.starts_with("LOADING") || text.starts_with("TRYAGAIN") || text.starts_with("BUSY ");
-    return Status(passing ? StatusCode::kUnavailable : StatusCode::kInvalidArgument,
-                  address + ": " + text);
-  }
+
+  if (connection.proof.error) return RefusalBy(member.address, connection.proof);
   if (const ServerIdentity found = IdentityIn(connection.proof, wanted.kind); found != wanted) {
-    return Status(StatusCode::kConfig, wanted.ToString() + " is not at its address " + address +
-                                           ", where " + found.ToString() + " answers");
+    return Status(StatusCode::kConfig, wanted.ToString() + " is not at its address " +
+                                           member.address.ToString() + ", where " +
+                                           found.ToString() + " answers");
   }
   return connection;
 }

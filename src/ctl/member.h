@@ -14,10 +14,9 @@
 
 namespace kiwi::ctl {
 
-// Says how a server is recognized.
 struct ServerIdentity {
   enum class Kind {
-    kAny,          // The operator has named the address, so nothing is asked.
+    kAny,          // An address from the operator, which is not verified.
     kKiwiNode,     // Cluster, shard and node id in RAFT.STATUS.
     kClusterNode,  // CLUSTER MYID.
     kSentinel,     // SENTINEL MYID.
@@ -35,7 +34,7 @@ struct ServerIdentity {
 struct Member {
   Address address;  // The port is 0 if the member has announced none.
   ServerIdentity identity = {};
-  bool connected = true;  // The server that names this member can reach it.
+  bool connected = true;  // As seen by the server that lists this member.
 };
 
 // Returns the identity of the node that has given this reply to RAFT.STATUS.
@@ -45,13 +44,16 @@ Member ListedMember(const client::Value& entry, const client::Value& raft_status
 // Returns the members in a reply to RAFT.STATUS, without the node that has given it.
 std::vector<Member> OtherMembers(const client::Value& raft_status);
 
+// Turns an error reply into kUnavailable if it is transient, and otherwise into kInvalidArgument.
+Status RefusalBy(const Address& server, const client::Value& error);
+
 struct MemberConnection {
   std::unique_ptr<client::Client> client;
   client::Value proof;  // The reply that showed the identity; empty for kAny.
 };
 
-// Returns kConfig if another server answers, kUnavailable if the server cannot say yet who it is, and
-// kInvalidArgument if it refuses to. Otherwise it fails as Client::Connect does.
+// Returns kConfig if another server answers, and RefusalBy if the server does not say who it is. Otherwise it fails
+// like Client::Connect.
 Result<MemberConnection> ConnectToMember(const Member& member,
                                          const client::ConnectOptions& connect, int64_t timeout_ms);
 

@@ -1,21 +1,73 @@
-// Prints lines for the operator. Any thread may call these functions.
+// Everything that kiwi-ctl shows or asks: text for people, JSON for programs, consent, and exit codes.
+//
+// With --json, standard output holds only JSON objects, one per line, and the last one is the result. All text goes to
+// standard error then, even from code that ignores this file, so no subcommand can break the format.
+// All functions are thread-safe, except EnableJson.
 #pragma once
 
-#include <cstdio>
+#include <cstdint>
+#include <nlohmann/json_fwd.hpp>
 #include <string>
 #include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "client/client.h"
 
 namespace kiwi::ctl {
 
-// Writes to standard output at once, even if that is a pipe.
-inline void PrintLine(const std::string& line) {
-  std::puts(line.c_str());
-  std::fflush(stdout);
-}
+using Json = nlohmann::ordered_json;
 
+// Call it at most once, before any output and before threads start.
+void EnableJson();
+bool JsonEnabled();
+
+// Adds fields to the JSON result. An array extends an earlier one of the same name.
+void Report(const Json& fields);
+// Returns {name: [item]}, which appends one item to an array of the result.
+Json Listed(const char* name, Json item);
+// Prints `text`, which includes its line ends, or with --json reports `fields` instead.
+void Print(const std::string& text, const Json& fields);
+// Prints a line, or with --json a line with `fields`, for a command whose output is a stream. Returns false if the
+// write fails.
+bool PrintEvent(const std::string& line, const Json& fields);
+// Prints "warning: text", or with --json adds the text to "warnings".
+void PrintWarning(const std::string& text);
+// Prints a line of progress at once, even into a pipe.
+void PrintLine(const std::string& line);
 // Writes to standard error, after the program's name.
-inline void PrintNote(std::string_view line) {
-  std::fprintf(stderr, "kiwi-ctl: %s\n", std::string(line).c_str());
-}
+void PrintNote(std::string_view line);
+
+// Asks for consent to a step that deletes data or lowers redundancy. `plan` says what will happen to which cluster,
+// and is always shown. Succeeds if `yes` is set or the operator types yes at a terminal; the error ends with `advice`.
+Status Confirm(const std::string& plan, bool yes, const std::string& advice = "add --yes to go on");
+
+inline constexpr int kExitFailed = 1;
+inline constexpr int kExitUnknown = 2;   // The command may have taken effect.
+inline constexpr int kExitDegraded = 3;  // Only from `status`.
+
+// Prints an error, adds it to the JSON result, and returns kExitFailed.
+int Fail(std::string_view message);
+// Returns 0 for ok. Otherwise it reports the error like Fail, and returns kExitUnknown for kAborted.
+int ExitCode(const Status& status);
+// Prints the JSON result, if --json is given, and returns `exit_code`.
+int FinishOutput(int exit_code);
+
+// --- formatting ---
+
+using TableRow = std::vector<std::string>;
+
+// Aligns the columns. The first row is the heading, and no other row is longer.
+std::string Table(const std::vector<TableRow>& rows);
+// Formats a number of bytes, such as "340 kB" or "12.5 GB".
+std::string DescribeSize(int64_t bytes);
+// Joins the words, and quotes them for a shell.
+std::string ShellCommand(const std::vector<std::string>& command);
+
+// RESP2 has no maps, so these take the reply for a map. Its values are strings, integers or lists of such maps.
+std::string DescribeMap(const client::Value& map);
+Json JsonOfMap(const client::Value& map);
+// Returns one line. Invalid UTF-8 becomes U+FFFD.
+std::string JsonText(const Json& json);
 
 }  // namespace kiwi::ctl

@@ -1,40 +1,36 @@
-// `kiwi-ctl status`: the cluster in a table, or for programs.
+// `kiwi-ctl status` and `kiwi-ctl trace`, which collect and show what the nodes of a running cluster report.
 #pragma once
 
-#include <cstdint>
 #include <string>
 #include <vector>
 
-#include "client/client.h"
+#include "base/clock.h"
+#include "base/status.h"
 #include "ctl/cluster_client.h"
+#include "ctl/shards/topology.h"
 
 namespace kiwi::ctl {
 
-using client::Value;
+// Shows all shards, or with `local` only that of `options.nodes`. Returns the exit code for their health:
+// - 0, healthy;
+// - kExitDegraded: all writes can commit, but a member is missing, lags or refuses clients;
+// - kExitFailed, down: some writes cannot commit, or no node answers.
+int ShowStatus(const ClusterClientOptions& options, bool local, Clock* clock);
 
-using TableRow = std::vector<std::string>;
+// Shows the log lines of a traced request as a tree, with a branch for each node of any shard. Nodes that do not answer
+// are named on standard error. Fails if no node answers, or none has lines.
+Status ShowTrace(const ClusterClientOptions& options, const std::string& id);
 
-// Aligns the columns. The first row is the heading, and no other row is longer.
-std::string Table(const std::vector<TableRow>& rows);
-// Returns the text of a value, or a dash if it is empty or -1, which means unknown.
-std::string Cell(const Value& value);
-// Formats a number of bytes, such as "340 kB" or "12.5 GB".
-std::string DescribeSize(int64_t bytes);
+// These take a reply to RAFT.STATUS.
 
-// Returns why the cluster that has given this reply to RAFT.STATUS cannot commit writes, or an empty string.
+// Returns why the cluster cannot commit writes, or an empty string.
 std::string WriteFault(const Value& status);
-// Returns the RAFT.STATUS of exactly this node. An error reply is an error.
-Result<Value> AskNodeStatus(const Address& node, const ClusterClientOptions& options,
-                            int64_t timeout_ms);
-// Asks each connected member for its warnings, and adds them to its row in a reply to RAFT.STATUS.
-void AddWarnings(const ClusterClientOptions& options, Value* status);
-// Returns a line for each snapshot transfer, storage error and member with warnings in a reply to RAFT.STATUS.
-std::vector<std::string> DescribeConditions(const Value& status);
-// Formats a reply of RAFT.STATUS as a table.
-std::string DescribeGroup(const Value& status);
-// Formats a map of strings, integers and lists of such maps as JSON. Invalid UTF-8 becomes U+FFFD.
-std::string JsonOfMap(const Value& map);
-// Formats any reply with one value per line, or with one name and its value per line if `maps` is set.
-std::string Describe(const Value& value, bool maps);
+// Returns a sentence for each reason why the cluster has less redundancy than it should.
+std::vector<std::string> FindDegradations(const Value& status);
+// Formats the members as a table.
+std::string DescribeCluster(const Value& status);
+
+// Asks all shards, and formats them and their nodes as tables.
+std::string DescribeShards(Topology topology, const ClusterClientOptions& options, Clock* clock);
 
 }  // namespace kiwi::ctl

@@ -225,6 +225,9 @@ Status MembershipManager::PrepareToLose(raft::NodeId id, bool force) {
 }
 
 Status MembershipManager::RemoveNode(raft::NodeId id, bool force) {
+  const raft::Membership now = node_->membership();
+  if (node_->is_leader() && id <= now.last_id && now.Find(id) == nullptr)
+    return {};  // Removed before.
   KIWI_RETURN_IF_ERROR(PrepareToLose(id, force));
   return ProposeAndWait(OneStep(raft::ConfChangeType::kRemove, id));
 }

@@ -110,11 +110,12 @@ Result<Progress> Session::Handshake() {
     ERR_clear_error();
     if (SSL_do_handshake(ssl_) != 1) NoteFailure();
   }
+  const StatusCode code = error_.empty() ? StatusCode::kNetwork : StatusCode::kInvalidArgument;
   const bool sent = SendUnsent(0);  // After a failure, this sends the alert.
   if (error_.empty() && !sent && errno != EAGAIN) error_ = std::strerror(errno);
   if (error_.empty() && receive_errno_ != 0) error_ = std::strerror(receive_errno_);
   if (error_.empty() && input_ended_) error_ = "closed by the peer";
-  if (!error_.empty()) return Status(StatusCode::kNetwork, "TLS handshake failed: " + error_);
+  if (!error_.empty()) return Status(code, "TLS handshake failed: " + error_);
   if (!sent) return Progress::kWantWrite;
   if (SSL_is_init_finished(ssl_) == 0) return Progress::kWantRead;
   // From now on, one recv brings a record's header, its body and the following records.

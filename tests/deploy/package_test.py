@@ -98,6 +98,7 @@ def test_the_package_documents_programs_options_and_libraries(tmp_path):
     for page, text in (("man1/kiwi-server.1", "--check-config"), ("man1/kiwi-ctl.1", "kiwi-ctl cluster create"),
                        ("man5/kiwi.conf.5", "fsync = always")):
         assert text in run("man", "--local-file", tmp_path / f"usr/share/man/{page}.gz")
+    assert "complete " in (tmp_path / "usr/share/bash-completion/completions/kiwi-ctl").read_text()
     assert "Lua.org" in (tmp_path / "usr/share/doc/kiwi/libraries/liblua5.1-0-dev/copyright").read_text()
 
 

@@ -78,7 +78,7 @@ class Player:
         succeeded(ctl("create", *(f"127.0.0.1:{node.raft_port}" for node in self.nodes)))
 
     def replace(self, machine, node_id):
-        succeeded(ctl("replace", node_id, node=self.nodes[max(machine, 0)]))
+        succeeded(ctl("replace", "--yes", node_id, node=self.nodes[max(machine, 0)]))
 
     def recover(self, machine, from_backup=0):
         source = ["--from", self.folder / "backup"] if from_backup else []

@@ -606,7 +606,7 @@ class Replace(ThreeNodes):
             self.replace()
 
     def replace(self):
-        succeeded(ctl("replace", self.replaced.id, node=self.others[0]))
+        succeeded(ctl("replace", "--yes", self.replaced.id, node=self.others[0]))
 
     def check(self, when):
         self.check_servers(when, *self.others)

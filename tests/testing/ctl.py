@@ -123,7 +123,7 @@ class LocalCluster:
             assert self.process.poll() is None, self.said()
             return f"{len(self.ports)} nodes are running" in self.said()
         try:
-            wait_until(f"it says in {self.out} that they serve", serving)
+            wait_until(f"{self.out} says that the nodes serve", serving)
         except BaseException:
             self.close()
             raise

@@ -45,7 +45,7 @@ def describe_commands(program, *words):
     """Yields roff for the help of a command, and then for that of each of its subcommands."""
     text = output(program, *words, "--help")
     if words:
-        text = text[text.rindex("\n\n", 0, text.rindex("Usage: ")):]  # The help of the whole program comes first.
+        text = text[:text.rindex("kiwi-ctl --help lists")]  # The page begins with the global flags.
         yield f".SS {escape(' '.join(words))}"
     yield from convert_help(text)
     subcommands = text.partition("\nSubcommands:\n")[2].partition("\n\n")[0]

@@ -1,30 +1,299 @@
+// A recovery has four phases: survey the nodes, plan each shard, get the operator's consent, and carry out the plans.
+// The last phase first rehearses everything that can fail while the old generation still serves, and only then bars it.
+//
+// A shard that starts from backups or archives gets one file, which Sources builds slot by slot, because slots may have
+// moved between shards since the backup. A cluster without shards counts as one shard that owns all slots.
 #include "ctl/recovery/recover.h"
 
 #include <spdlog/fmt/fmt.h>
 #include <spdlog/fmt/ranges.h>
-#include <unistd.h>
 
 #include <algorithm>
-#include <cstdio>
-#include <iostream>
+#include <cstdint>
 #include <map>
+#include <memory>
+#include <nlohmann/json.hpp>
 #include <optional>
+#include <string>
 #include <tuple>
 #include <utility>
+#include <vector>
 
 #include "acl/users.h"
+#include "backup/restore.h"
 #include "base/hash.h"
 #include "base/random.h"
-#include "ctl/recovery/sources.h"
+#include "commands/core/feature_level.h"
+#include "commands/keys/dump.h"
+#include "ctl/backup.h"
+#include "ctl/offline/stored_data.h"
+#include "ctl/output.h"
 #include "ctl/recovery/survey.h"
-#include "ctl/shards/backup_folder.h"
 #include "ctl/status.h"
 #include "identity/admission.h"
+#include "identity/recovery.h"
 #include "raft/core/confchange.h"
+#include "rdb/values/encoder.h"
+#include "script/interpreter.h"
+#include "shard/core/state.h"
+#include "shard/log/shard_state.h"
 #include "shard/log/shared_state.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
+
+// --- the data of the new generation ---
+
 namespace {
+
+// The origin of the keys of each slot of a shard.
+struct SlotSources {
+  std::vector<shard::SlotSet> of_file;  // In the order of Sources::files.
+  shard::SlotSet kept;                  // From the survivor.
+  shard::SlotSet later;                 // From the end of the shard's archive.
+  shard::SlotSet emptied;
+};
+
+// The backups and archives of a recovery. Keeps the data of at most two files in memory. Not thread-safe.
+class Sources {
+ public:
+  // Reads and verifies everything that `options` names, which must outlive the result.
+  static Result<Sources> Read(const RecoverOptions& options);
+
+  // All files belong to one cluster, and to different shards.
+  const std::vector<SourceFile>& files() const { return files_; }
+  // Returns true if the files come from another cluster than the group.
+  bool IsForeign(const raft::Membership& group) const;
+
+  Result<SlotSources> Assign(const raft::Membership& group, const shard::SlotSet& owned,
+                             const Survivor& survivor);
+  // Builds the file, stages it at the plan's donor, and names it in the record. There must be a file or a survivor.
+  Status Stage(identity::Nodes& nodes, const SlotSources& slots, const Survivor& survivor,
+               identity::RecoveryPlan* plan);
+
+ private:
+  explicit Sources(const RecoverOptions* options) : options_(options) {}
+  Result<SourceFile> ReadFile(const std::string& origin, const backup::Target& until);
+  Result<backup::Image> Load(const std::string& path, bool keep_ttl) const;
+  Result<backup::Image> Assemble(const raft::Membership& group, const SlotSources& slots,
+                                 const std::string& survivor_file) const;
+
+  const RecoverOptions* options_;
+  std::unique_ptr<ScratchDir> scratch_;
+  std::vector<SourceFile> files_;
+  std::map<shard::ShardId, SourceFile>
+      ends_;       // The archives replayed to their ends, filled on demand.
+  int saved_ = 0;  // Numbers the files in scratch_.
+};
+
+using backup::Image;
+using shard::SlotSet;
+
+// Saves the node's applied state as a backup.
+Status Download(identity::Nodes& nodes, const Address& node, const std::string& path) {
+  KIWI_RETURN_IF_ERROR(nodes.Call(node, identity::StageOwn{}).status());
+  storage::NewFile file(path, storage::NewFile::IfExists::kReplace);
+  KIWI_RETURN_IF_ERROR(file.Create());
+  for (uint64_t offset = 0;;) {
+    KIWI_ASSIGN_OR_RETURN(const std::string piece, nodes.Call(node, identity::ReadStaged{offset}));
+    if (piece.empty()) return file.Commit();
+    KIWI_RETURN_IF_ERROR(file.Append(piece));
+    offset += piece.size();
+  }
+}
+
+// Returns the name of the staged file.
+Result<std::string> Upload(identity::Nodes& nodes, const Address& node, const std::string& path) {
+  KIWI_ASSIGN_OR_RETURN(const auto files, storage::OpenFiles(storage::ParentPath(path), nullptr));
+  KIWI_ASSIGN_OR_RETURN(const auto file, files->Open(storage::FileName(path)));
+  for (uint64_t offset = 0;;) {
+    std::string piece(identity::kStagedPieceBytes, '\0');
+    KIWI_ASSIGN_OR_RETURN(const size_t size, file->Read(offset, piece.size(), piece.data()));
+    piece.resize(size);
+    Result<std::string> name = nodes.Call(node, identity::WriteStaged{offset, std::move(piece)});
+    if (size == 0 || !name.ok()) return name;
+    offset += size;
+  }
+}
+
+Status CopySlots(const keyspace::Db& source, const SlotSet& slots, keyspace::Db target) {
+  bool decodes = true;
+  slots.ForEach([&](uint16_t slot) {
+    source.ForEachInSlot(slot, [&](const keyspace::Object& object) {
+      rdb::DecodedValue value;
+      decodes = decodes && rdb::DecodeValue(rdb::EncodeValue(object, source.access()), &value);
+      const int64_t at_ms =
+          object.has_expiry()
+              ? target.access().FromUnixMs(source.access().ToUnixMs(object.expire_at_ms()))
+              : keyspace::kNoExpiry;
+      if (decodes) commands::RestoreValue(target, object.key(), value, at_ms, {});
+      return decodes;
+    });
+  });
+  return decodes ? Status() : Status(StatusCode::kCorruption, "a key cannot be copied");
+}
+
+Result<Sources> Sources::Read(const RecoverOptions& options) {
+  KIWI_ASSIGN_OR_RETURN(const backup::Target until,
+                        backup::ParseTarget(options.until_index, options.until_time));
+  if (until.position && options.from.size() > 1)
+    return Status(StatusCode::kInvalidArgument,
+                  "give --until-time, or restore one archive at a time");
+  std::vector<std::string> origins;
+  for (const std::string& from : options.from) {
+    KIWI_RETURN_IF_ERROR(script::ReserveApplyInterpreter());
+    if (!IsBackupFolder(from)) {
+      origins.push_back(from);
+      continue;
+    }
+    KIWI_RETURN_IF_ERROR(CheckBackupFolder(from, options.keys));
+    for (const std::string& name : storage::NamesIn(from)) {
+      if (name.starts_with("shard-")) origins.push_back(from + "/" + name);
+    }
+  }
+  Sources sources(&options);
+  if (options.empty || !origins.empty()) {
+    KIWI_ASSIGN_OR_RETURN(sources.scratch_, ScratchDir::Create());
+  }
+  size_t early = 0;
+  for (const std::string& origin : origins) {
+    // The archive of an idle shard ends before the target. If all archives do, the target is wrong.
+    Result<SourceFile> read = sources.ReadFile(origin, until);
+    const bool ends_early =
+        read.status().code() == StatusCode::kUnavailable && ++early < origins.size();
+    KIWI_ASSIGN_OR_RETURN(SourceFile file,
+                          ends_early ? sources.ReadFile(origin, {}) : std::move(read));
+    file.ends_early = ends_early;
+    for (const SourceFile& other : sources.files_) {
+      if (other.meta.membership.cluster_id == file.meta.membership.cluster_id &&
+          other.meta.membership.shard != file.meta.membership.shard) {
+        continue;
+      }
+      return Status(StatusCode::kInvalidArgument,
+                    other.origin + " and " + origin + " are not two shards of one cluster");
+    }
+    sources.files_.push_back(std::move(file));
+  }
+  return sources;
+}
+
+Result<SourceFile> Sources::ReadFile(const std::string& origin, const backup::Target& until) {
+  KIWI_ASSIGN_OR_RETURN(Image image,
+                        Image::Load({.path = origin, .until = until}, options_->keys,
+                                    commands::SupportedFeatureLevel(), &SystemClock()));
+  SourceFile file = {.origin = origin,
+                     .path = origin,
+                     .name = image.name(),
+                     .unix_ms = image.unix_ms(),
+                     .meta = image.host().meta,
+                     .state = commands::LoadShardState(image.keyspace().records())};
+  for (int db = 1; db < image.keyspace().databases(); ++db)
+    file.has_other_databases |= image.db(db).size() != 0;
+  if (!storage::IsDirectory(origin)) return file;
+  file.path = fmt::format("{}/replayed-{}", scratch_->path(), ++saved_);
+  KIWI_RETURN_IF_ERROR(image.Save(file.path, options_->keys));
+  return file;
+}
+
+Result<Image> Sources::Load(const std::string& path, bool keep_ttl) const {
+  return Image::Load({.path = path, .keep_ttl = keep_ttl}, options_->keys,
+                     commands::SupportedFeatureLevel(), &SystemClock());
+}
+
+bool Sources::IsForeign(const raft::Membership& group) const {
+  return !files_.empty() && files_.front().meta.membership.cluster_id != group.cluster_id;
+}
+
+Result<SlotSources> Sources::Assign(const raft::Membership& group, const SlotSet& owned,
+                                    const Survivor& survivor) {
+  // Each slot comes from the file that has it at the highest epoch. The owners in this map are positions in files_,
+  // counted from 1. A copy that was still arriving has the lowest rank.
+  shard::SlotMap copies;
+  for (shard::ShardId at = 1; at <= files_.size(); ++at) {
+    const shard::ShardState& state = files_[at - 1].state;
+    copies.Assign(SlotsHeld(state), at, 1);
+    for (const shard::SlotMap::Run& run : state.directory.slots.runs())
+      copies.Assign(SlotSet(run.range) & state.owned, at, run.epoch + 2);
+  }
+  SlotSources slots = {.emptied = owned};
+  const auto take = [&slots](const SlotSet& held) {
+    SlotSet taken = slots.emptied & held;
+    slots.emptied = slots.emptied - taken;
+    return taken;
+  };
+  for (shard::ShardId at = 1; at <= files_.size(); ++at)
+    slots.of_file.push_back(take(copies.SlotsOf(at)));
+  if (!options_->empty) slots.kept = take(survivor.slots);
+  for (const SourceFile& file : files_) {
+    if (slots.emptied.empty() || file.path == file.origin ||
+        !identity::SameShard(file.meta.membership, group)) {
+      continue;
+    }
+    if (!ends_.contains(group.shard)) {
+      KIWI_ASSIGN_OR_RETURN(ends_[group.shard], ReadFile(file.origin, {}));
+    }
+    slots.later = take(SlotsHeld(ends_[group.shard].state));
+  }
+  return slots;
+}
+
+Result<Image> Sources::Assemble(const raft::Membership& group, const SlotSources& slots,
+                                const std::string& survivor_file) const {
+  struct Part {
+    std::string path;
+    SlotSet slots;
+    bool keep_ttl = false;
+  };
+  // The first part also brings the scripts and settings.
+  std::vector<Part> parts;
+  for (size_t i = 0; i < files_.size(); ++i) {
+    parts.insert(files_[i].meta.membership.shard == group.shard ? parts.begin() : parts.end(),
+                 {files_[i].path, slots.of_file[i], options_->keep_ttl});
+  }
+  parts.push_back({survivor_file, slots.kept});
+  if (!slots.later.empty()) parts.push_back({ends_.at(group.shard).path, slots.later});
+
+  const Part& first = parts.front();
+  KIWI_ASSIGN_OR_RETURN(Image image, Load(first.path, first.keep_ttl));
+  if (IsForeign(group)) image.ForgetShard();
+  image.keyspace().records().Remove(
+      commands::kShardRecord);  // A command of the founding record sets it.
+  image.DropSlots([&first](uint16_t slot) { return !first.slots.Contains(slot); });
+  for (const Part& part : std::span(parts).subspan(1)) {
+    if (part.slots.empty()) continue;
+    KIWI_ASSIGN_OR_RETURN(Image other, Load(part.path, part.keep_ttl));
+    for (int db = 0; db < other.keyspace().databases(); ++db) {
+      // size() leaves out the slots that are arriving, which only database 0 can have.
+      if (db > 0 && other.db(db).size() == 0) continue;
+      if (db >= image.keyspace().databases())
+        return Status(StatusCode::kInvalidArgument,
+                      part.path + " has more databases than " + first.path);
+      KIWI_RETURN_IF_ERROR(
+          CopySlots(other.db(db), part.slots, image.db(db)).WithContext(part.path));
+    }
+  }
+  return image;
+}
+
+Status Sources::Stage(identity::Nodes& nodes, const SlotSources& slots, const Survivor& survivor,
+                      identity::RecoveryPlan* plan) {
+  const raft::Membership& group = plan->record.membership;
+  const std::string fetched = scratch_->path() + "/survivor";
+  if (files_.empty() || !slots.kept.empty()) {
+    const Address& node = survivor.node->address;
+    KIWI_RETURN_IF_ERROR(
+        Download(nodes, node, fetched).WithContext("cannot read the data of " + node.ToString()));
+  }
+  KIWI_ASSIGN_OR_RETURN(Image image, Assemble(group, slots, fetched));
+  const std::string built = scratch_->path() + "/built";
+  KIWI_RETURN_IF_ERROR(image.Save(built, options_->keys));
+  const Address& donor = plan->founders.front().address;
+  const Result<std::string> name = Upload(nodes, donor, built);
+  if (name.ok()) plan->record.staged = *name;
+  return name.status().WithContext(donor.ToString() + " does not take the data");
+}
+
+// --- the recovery ---
 
 using identity::GenerationNumber;
 using identity::RecoveryPlan;
@@ -49,8 +318,9 @@ std::string NameNode(const raft::Member& member) {
   return member.raft_port == 0 ? id : id + " at " + identity::AddressOf(member).ToString();
 }
 
-// Says which milder steps mend the nodes of a group that can go on.
-void AdviseOnMembers(const Group& group) {
+// For a shard that needs no recovery, prints the milder steps that repair its nodes.
+void AdviseOnMembers(const Group& group, const ClusterClientOptions& options) {
+  const auto advise = [](const std::string& line) { Print(line + "\n", Listed("advice", line)); };
   const auto leader = std::ranges::find_if(group.nodes, [](const identity::Surveyed& node) {
     return node.view && IsInService(*node.view);
   });
@@ -59,15 +329,16 @@ void AdviseOnMembers(const Group& group) {
     const raft::Member* const member = identity::FindMember(leader->view->membership, node.address);
     if (member == nullptr || !node.view) continue;
     if (!node.view->barred() && node.view->disk != identity::Disk::kDamaged) continue;
-    fmt::print("{} is barred or damaged: kiwi-ctl --node {}:{} replace {} gives it the data\n",
-               NameNode(*member), leader->view->self.client_host,
-               leader->view->self.ClientPort(false), member->id);
+    const raft::Member& healthy = leader->view->self;
+    const Address at = {healthy.client_host, healthy.ClientPort(options.connect.tls != nullptr)};
+    advise(fmt::format("{} is barred or damaged: {} replace {} gives it the data",
+                       NameNode(*member), CtlCommand(options, {at}), member->id));
   }
   if (const identity::Condition check = group.CheckedIn();
       check.state != identity::State::kServing) {
-    fmt::print("{} does not serve: {}\n", ShardName(group.known.shard), check.reason);
+    advise(ShardName(group.known.shard) + " does not serve: " + check.reason);
     if (check.state == identity::State::kWaiting)
-      fmt::print("start or recover its witness; if that is impossible, see --waive\n");
+      advise("start or recover its witness; if that is impossible, see --waive");
   }
 }
 
@@ -83,8 +354,8 @@ Status CheckNotStuck(ClusterClientOptions options) {
       "Voiding it then undoes an acknowledged write, and later commands may give other\n"
       "results than their clients saw.\n"
       "docs/guides/poison.md lists safer ways, such as starting the members that are down.\n"
-      "To void the record: kiwi-ctl recover --void {}",
-      WriteFault(*status), (*status)["stuck_at"].text));
+      "To void the record: {} recover --void {}",
+      WriteFault(*status), CtlCommand(options, options.nodes), (*status)["stuck_at"].text));
 }
 
 // Returns true if the generation that the options name has ended. A recovery of all shards ends that of shard 1 first.
@@ -94,7 +365,7 @@ bool HasEnded(const ClusterSurvey& cluster, const RecoverOptions& options) {
          GenerationNumber(group->second.Generation()) > options.generation;
 }
 
-// Returns true if a recovery has barred these disks, and its generation may run on nodes that do not answer.
+// Returns true if an earlier recovery has barred these disks, and its generation may run on nodes that do not answer.
 bool MayHaveGoneOn(const Group& group, const RecoveryPlan& plan) {
   return GenerationNumber(plan.ended) > GenerationNumber(group.Generation()) &&
          !plan.absent.empty();
@@ -107,8 +378,8 @@ struct Job {
   std::optional<shard::GenerationStart> start;  // Only with shards.
   shard::SlotSet owned;
   SlotSources slots;
-  shard::SlotSet arriving;  // The recovery drops the copies of these slots.
-  shard::SlotSet ceded;     // The surviving data own these, and the new generation does not.
+  shard::SlotSet arriving;  // Slots whose incoming copies are dropped.
+  shard::SlotSet ceded;     // Slots that the surviving data own, but the new generation does not.
 
   const raft::Membership& group() const { return plan.record.membership; }
 };
@@ -137,8 +408,9 @@ class Recovery {
       KIWI_RETURN_IF_ERROR(surveyed);
     KIWI_ASSIGN_OR_RETURN(const std::vector<ShardId> shards, ChooseShards());
     if (shards.empty()) {
-      fmt::print("nothing to recover\n");
-      for (const auto& [id, group] : cluster_.groups) AdviseOnMembers(group);
+      PrintLine("nothing to recover");
+      for (const auto& [id, group] : cluster_.groups)
+        AdviseOnMembers(group, access_options_.cluster);
       return {};
     }
     if (options_.waive) return Waive(shards.front());
@@ -159,7 +431,7 @@ class Recovery {
  private:
   int64_t timeout_ms() const { return access_options_.cluster.timeout_ms; }
   bool replaces_keys() const { return options_.empty || !options_.from.empty(); }
-  // A backup folder also has the keys of shards that were added later.
+  // A backup folder covers all slots, even those of shards that were added later.
   bool restores_all() const { return std::ranges::any_of(options_.from, IsBackupFolder); }
   std::string Label(ShardId id) const {
     return cluster_.groups.size() == 1 && id == shard::kFirstShard ? "the cluster" : ShardName(id);
@@ -233,7 +505,8 @@ class Recovery {
            (!sources_.files().empty() && !sources_.IsForeign(group.known));
   }
 
-  // Returns true if an interrupted run may have left the group behind: it is barred, or all blank since the backup.
+  // Returns true if an interrupted run may not have reached this shard yet: it is barred, or all blank since the
+  // backup.
   bool AwaitsItsTurn(const Group& group) const {
     const uint64_t generation = group.Generation();
     const auto barred = [generation](const identity::Surveyed& node) {
@@ -256,8 +529,8 @@ class Recovery {
     });
   }
 
-  // Nobody reads the plan of a job, and a silent node may hold the generation that its last run began. The members in a
-  // backup may be silent only if blank nodes at other addresses take their place.
+  // An unattended job must not recover twice. Its last run may have begun a generation on a node that is silent now, so
+  // all nodes must answer. The members in a backup are exempt if blank nodes at other addresses replace them.
   Status CheckNotRunBefore(const Group& group, const RecoveryPlan& plan) const {
     const auto is_member = [&group](const identity::Surveyed& node) {
       return identity::FindMember(group.known, identity::AddressOf(node.view->self)) != nullptr;
@@ -340,44 +613,56 @@ class Recovery {
     return {};
   }
 
-  // Prints a line of the plan. The hash covers `fact`, which stays equal while the same losses are at stake.
-  void Tell(std::string_view label, const std::string& text, std::optional<std::string> fact = {}) {
-    fmt::print("  {:<7}{}\n", label, text);
+  void BeginPlan(ShardId id) {
+    described_ = id;
+    PrintLine("plan for " + Label(id));
+  }
+
+  // Prints a line of the plan that the hash leaves out.
+  void ShowLine(std::string_view label, const std::string& text) const {
+    PrintLine(fmt::format("  {:<7}{}", label, text));
+    Report(Listed("plan", {{"shard", described_}, {"kind", label}, {"text", text}}));
+  }
+
+  // Prints a line of the plan, and adds it to the hash. If the text can change while the same losses are at stake,
+  // a stable `fact` is hashed in its place.
+  void AddLine(std::string_view label, const std::string& text,
+               std::optional<std::string> fact = {}) {
+    ShowLine(label, text);
     facts_ += fmt::format("{} {}\n", label, fact ? *fact : text);
   }
 
   void Describe(const Job& job) {
     const raft::Membership& group = job.group();
     const Group& old = cluster_.groups.at(group.shard);
-    fmt::print("plan for {}\n", Label(group.shard));
-    Tell("ends",
-         fmt::format("generation {} of cluster {}", GenerationNumber(old.Generation()),
-                     group.cluster_id),
-         fmt::format("{} {}", group.shard, old.Generation()));
+    BeginPlan(group.shard);
+    AddLine("ends",
+            fmt::format("generation {} of cluster {}", GenerationNumber(old.Generation()),
+                        group.cluster_id),
+            fmt::format("{} {}", group.shard, old.Generation()));
     if (old.Generation() == 0)
-      Tell("note",
-           "this begins another cluster, which bars no disk and joins no shard of the old one");
+      AddLine("note",
+              "this begins another cluster, which bars no disk and joins no shard of the old one");
     DescribeKeys(job);
     if (job.start && group.shard == shard::kFirstShard && !options_.from.empty() &&
         !HasAnyData(old))
-      fmt::print(
-          "  {:<7}the keys of any shard that is younger than the backup and does not answer\n",
-          "loses");
+      ShowLine("loses",
+               "the keys of any shard that is younger than the backup and does not answer");
     const uint64_t kept = job.plan.founders.front().view->membership.generation;
     if (!replaces_keys() && kept < old.Generation())
-      Tell("loses", fmt::format("all writes after generation {}", GenerationNumber(kept)));
+      AddLine("loses", fmt::format("all writes after generation {}", GenerationNumber(kept)));
     if (MayHaveGoneOn(old, job.plan))
-      Tell("loses",
-           "all writes of an earlier recovery, if the nodes that do not answer have gone on");
+      AddLine("loses",
+              "all writes of an earlier recovery, if the nodes that do not answer have gone on");
     DescribeUsers(job);
     for (const identity::Seat& seat : job.plan.record.seats)
-      fmt::print("  {:<7}{}\n", "uses", NameNode(*group.Find(seat.node)));
+      ShowLine("uses", NameNode(*group.Find(seat.node)));
     for (const raft::Member& member : job.plan.absent)
-      Tell("stop",
-           NameNode(member) + ", which does not answer; it may serve until it meets the others");
+      AddLine("stop",
+              NameNode(member) + ", which does not answer; it may serve until it meets the others");
     for (const ShardId id : options_.lost)
-      Tell("stop",
-           ShardName(id) + "; migrations and changes of users that only it knows of are lost");
+      AddLine("stop",
+              ShardName(id) + "; migrations and changes of users that only it knows of are lost");
   }
 
   void DescribeKeys(const Job& job) {
@@ -387,61 +672,75 @@ class Recovery {
     if (!replaces_keys()) {
       const identity::NodeView& donor = *job.plan.founders.front().view;
       const bool damaged = donor.disk != identity::Disk::kIntact;
-      Tell("keeps",
-           fmt::format("the data of {}, up to entry {}", NameNode(donor.self), donor.last_index),
-           damaged ? std::to_string(donor.applied_index) : std::to_string(options_.from_node));
+      AddLine("keeps",
+              fmt::format("the data of {}, up to entry {}", NameNode(donor.self), donor.last_index),
+              damaged ? std::to_string(donor.applied_index) : std::to_string(options_.from_node));
       const std::string ids = fmt::to_string(fmt::join(job.plan.lost_with, " and node "));
       if (donor.distrusted)
-        Tell("note",
-             "these data have diverged; they are the only copy until RAFT.DIVERGENCE ACCEPT");
-      if (damaged) Tell("loses", "all later writes, because its log is damaged");
-      if (!damaged && !ids.empty()) Tell("loses", "writes that only node " + ids + " have stored");
+        AddLine("note",
+                "these data have diverged; they are the only copy until RAFT.DIVERGENCE ACCEPT");
+      if (damaged) AddLine("loses", "all later writes, because its log is damaged");
+      if (!damaged && !ids.empty())
+        AddLine("loses", "writes that only node " + ids + " have stored");
       // The hash leaves these out, so that it still holds after an interruption.
       if (job.plan.ended > donor.membership.generation) {
-        fmt::print("  {:<7}all writes of generation {}, if it has begun on other nodes\n", "loses",
-                   GenerationNumber(job.plan.ended));
+        ShowLine("loses", fmt::format("all writes of generation {}, if it has begun on other nodes",
+                                      GenerationNumber(job.plan.ended)));
       }
       if (cluster_.groups.at(job.group().shard).CheckedIn().state == identity::State::kBehind)
-        fmt::print("  {:<7}all later writes, because these disks are an older copy\n", "loses");
+        DescribeBehind(job);
     }
     for (size_t i = 0; i < sources_.files().size(); ++i) {
       const SourceFile& file = sources_.files()[i];
       if (job.slots.of_file[i].empty()) continue;
-      Tell("takes",
-           fmt::format("{} as of {} (entry {} of generation {}){}", file.origin,
-                       backup::FormatUtc(file.unix_ms), file.meta.index,
-                       GenerationNumber(file.meta.membership.generation), in(job.slots.of_file[i])),
-           "");
+      AddLine(
+          "takes",
+          fmt::format("{} as of {} (entry {} of generation {}){}", file.origin,
+                      backup::FormatUtc(file.unix_ms), file.meta.index,
+                      GenerationNumber(file.meta.membership.generation), in(job.slots.of_file[i])),
+          "");
       if (file.ends_early)
-        Tell("note", file.origin + " ends there: its shard was idle, or its archiver is behind");
+        AddLine("note", file.origin + " ends there: its shard was idle, or its archiver is behind");
     }
     for (const SourceFile& file : sources_.files()) facts_ += file.name;
     if (!options_.from.empty() && job.slots.kept != job.owned)
-      Tell("loses", "all later writes", options_.keep_ttl ? "keep-ttl" : "");
+      AddLine("loses", "all later writes", options_.keep_ttl ? "keep-ttl" : "");
     if (sources_.IsForeign(job.group())) {
-      Tell("note", fmt::format("the backup comes from another cluster, {}",
-                               sources_.files().front().meta.membership.cluster_id));
+      AddLine("note", fmt::format("the backup comes from another cluster, {}",
+                                  sources_.files().front().meta.membership.cluster_id));
     }
     if (replaces_keys() && !job.slots.kept.empty()) {
       const identity::NodeView& survivor = *FindSurvivor(job.plan.founders).node->view;
       const Group& old = cluster_.groups.at(job.group().shard);
-      Tell("keeps",
-           "the keys of " + NameNode(survivor.self) + in(job.slots.kept) + ", which no backup has",
-           "");
+      AddLine(
+          "keeps",
+          "the keys of " + NameNode(survivor.self) + in(job.slots.kept) + ", which no backup has",
+          "");
       if (Serves(old) && survivor.disk == identity::Disk::kIntact) {
-        Tell("loses", "writes to those keys only if that node is stuck at a record");
+        AddLine("loses", "writes to those keys only if that node is stuck at a record");
       } else {
-        Tell("loses", fmt::format("all writes to those keys after entry {}", survivor.last_index),
-             "kept keys");
+        AddLine("loses",
+                fmt::format("all writes to those keys after entry {}", survivor.last_index),
+                "kept keys");
       }
     }
-    if (!job.slots.later.empty()) Tell("takes", "the end of the archive" + in(job.slots.later));
-    if (!job.slots.emptied.empty()) Tell("loses", "all keys" + in(job.slots.emptied));
+    if (!job.slots.later.empty()) AddLine("takes", "the end of the archive" + in(job.slots.later));
+    if (!job.slots.emptied.empty()) AddLine("loses", "all keys" + in(job.slots.emptied));
     if (!job.ceded.empty())
-      Tell("loses", "its own keys in the slots " + job.ceded.ToString() + ", which others own");
+      AddLine("loses", "its own keys in the slots " + job.ceded.ToString() + ", which others own");
     if (!job.arriving.empty())
-      Tell("loses", "all keys in the slots " + job.arriving.ToString() +
-                        ", if their source has handed them over");
+      AddLine("loses", "all keys in the slots " + job.arriving.ToString() +
+                           ", if their source has handed them over");
+  }
+
+  // A shard that has lost slots cannot tell a migration that its disks lack from a recovery that went on without it.
+  void DescribeBehind(const Job& job) const {
+    if (job.ceded.empty())
+      return ShowLine("loses", "all later writes, because these disks are an older copy");
+    ShowLine("note",
+             "a recovery of another shard has taken over slots of this one, or these disks lack a "
+             "migration");
+    ShowLine("loses", "all later writes, if these disks are an older copy");
   }
 
   void DescribeLeftSlots(const std::vector<ShardId>& shards) {
@@ -453,66 +752,62 @@ class Recovery {
         left = left | (SlotsHeld(file.state) - planned_);
     }
     if (left.empty()) return;
-    Tell("leaves", "the slots " + left.ToString() +
-                       ", which other shards own now; --shard restores them there");
+    AddLine("leaves", "the slots " + left.ToString() +
+                          ", which other shards own now; --shard restores them there");
   }
 
-  // Returns the node whose users the shard begins with, or null if its data have newer ones or no node has any.
-  const identity::Surveyed* FindKeeperOfUsers(const Job& job) const {
+  // Returns the node from which the shard takes its users, or null if its own data have newer ones or no node has any.
+  const identity::Surveyed* FindSourceOfUsers(const Job& job) const {
     const bool own_log = job.request.source == Source::kSurvivors;
     const identity::NodeView& donor = *job.plan.founders.front().view;
-    const identity::Surveyed* const keeper =
+    const identity::Surveyed* const holder =
         FindNewestUsers(cluster_, own_log ? donor.self.id : raft::kNoNode);
-    if (keeper == nullptr) return nullptr;
-    const identity::NodeView& view = *keeper->view;
+    if (holder == nullptr) return nullptr;
+    const identity::NodeView& view = *holder->view;
     if (own_log && donor.disk == identity::Disk::kIntact && view.self == donor.self) return nullptr;
     // With shards, the command itself compares the versions.
-    if (job.start || sources_.IsForeign(job.group())) return keeper;
-    // Terms would mislead, because the start of an older copy of a disk raises its term.
+    if (job.start || sources_.IsForeign(job.group())) return holder;
+    // Terms are not compared, because an older copy of a disk raises its term when it starts.
     const auto is_newer = [&view](const SourceFile& file) {
       return std::tie(file.meta.membership.generation, file.meta.index) >
              std::tie(view.membership.generation, view.users_index);
     };
-    return std::ranges::any_of(sources_.files(), is_newer) ? nullptr : keeper;
+    return std::ranges::any_of(sources_.files(), is_newer) ? nullptr : holder;
   }
 
   void DescribeUsers(const Job& job) {
     if (!password_.empty()) {
-      Tell("users", "default gets the new password and all rights; all others are deleted");
+      AddLine("users", "default gets the new password and all rights; all others are deleted");
     } else if (!replaces_keys() || (job.start && job.start->users.version != 0) ||
-               FindKeeperOfUsers(job) != nullptr) {
-      Tell("users", sources_.IsForeign(job.group()) ? "stay, and those of the backup are added"
-                                                    : "keep the newest version that a node has");
+               FindSourceOfUsers(job) != nullptr) {
+      AddLine("users", sources_.IsForeign(job.group()) ? "stay, and those of the backup are added"
+                                                       : "keep the newest version that a node has");
     } else {
-      Tell("users", replaces_keys() && !options_.empty
-                        ? "return to the backup, with old passwords; see --set-password-file"
-                        : "are lost; the configuration sets them");
+      AddLine("users", replaces_keys() && !options_.empty
+                           ? "return to the backup, with old passwords; see --set-password-file"
+                           : "are lost; the configuration sets them");
     }
   }
 
   Status AskConsent() const {
     const std::string hash = fmt::format("{:012x}", Checksum64(facts_) >> 16);
-    fmt::print("plan {}\n", hash);
-    if (options_.yes || options_.plan == hash) return {};
-    if (!options_.plan.empty())
+    Print("plan " + hash + "\n", {{"plan_hash", hash}});
+    if (!options_.plan.empty() && options_.plan != hash)
       return RefuseRecovery("nothing was changed, because this is not the plan " + options_.plan);
-    if (isatty(STDIN_FILENO) == 1) {
-      fmt::print("Type yes to carry it out: ");
-      std::fflush(stdout);
-      if (std::string answer; std::getline(std::cin, answer) && answer == "yes") return {};
-    }
-    return RefuseRecovery("nothing was changed; to carry out the plan, add --plan " + hash);
+    return Confirm("This will carry out the plan above, with the losses that it lists.",
+                   options_.yes || options_.plan == hash,
+                   "to carry out the plan, add --yes, or --plan " + hash);
   }
 
   // --- carrying it out ---
 
   Status Waive(ShardId id) {
     const Group& group = cluster_.groups.at(id);
-    fmt::print("plan for {}\n", Label(id));
-    Tell("waives", "the check-in, which waits: " + group.CheckedIn().reason,
-         fmt::format("{} {}", id, group.Generation()));
-    Tell("loses",
-         "the writes that it takes from now on, if its disks are an older or a second copy");
+    BeginPlan(id);
+    AddLine("waives", "the check-in, which waits: " + group.CheckedIn().reason,
+            fmt::format("{} {}", id, group.Generation()));
+    AddLine("loses",
+            "the writes that it takes from now on, if its disks are an older or a second copy");
     KIWI_RETURN_IF_ERROR(AskConsent());
     for (const identity::Surveyed& node : group.nodes) {
       if (node.view && node.view->leader == node.view->self.id)
@@ -536,10 +831,9 @@ class Recovery {
   }
 
   Status CarryOut(std::vector<Job>& jobs) {
-    std::fflush(stdout);
     for (const Job& job : jobs)
       KIWI_RETURN_IF_ERROR(Rehearse(job).WithContext("nothing was changed"));
-    // No slot may move from a shard that waits for its turn to one that has had it.
+    // Bar the later shards now, so that no slot moves from one of them to a shard that is already recovered.
     for (const Job& job : std::span(jobs).subspan(1)) {
       for (const identity::Surveyed& node : job.plan.founders)
         KIWI_RETURN_IF_ERROR(
@@ -568,7 +862,8 @@ class Recovery {
         login.user.clear();
         login.password = password_;
       }
-      // Later shards need the users and the directory of this one, which needs them as its witness.
+      // Later shards need the users and the directory of this one. Its check-in is awaited at the end, because it needs
+      // one of them as its witness.
       KIWI_RETURN_IF_ERROR(AwaitService(job.plan.founders, shard::kNoShard, job.group().generation,
                                         &job.plan.record));
     }
@@ -578,7 +873,7 @@ class Recovery {
     return {};
   }
 
-  // Completes the record.
+  // Adds the commands and the staged file to the founding record.
   Status Prepare(const Job& job, RecoveryPlan& plan) {
     const bool first = job.group().shard == shard::kFirstShard;
     std::vector<std::vector<std::string>>& logged = plan.record.commands;
@@ -587,11 +882,11 @@ class Recovery {
     // The functions of another cluster's backup stay, and its users are added.
     if (job.start && job.start->users.version != 0 && !(first && foreign))
       logged.push_back(commands::MakeSharedCopyCommand(job.start->users));
-    if (const identity::Surveyed* const keeper = FindKeeperOfUsers(job);
-        keeper != nullptr && password_.empty()) {
-      Result<std::string> users = nodes_.Call(keeper->address, identity::ReadUsers{});
+    if (const identity::Surveyed* const holder = FindSourceOfUsers(job);
+        holder != nullptr && password_.empty()) {
+      Result<std::string> users = nodes_.Call(holder->address, identity::ReadUsers{});
       KIWI_RETURN_IF_ERROR(
-          users.status().WithContext("cannot read the users of " + keeper->address.ToString()));
+          users.status().WithContext("cannot read the users of " + holder->address.ToString()));
       logged.push_back(commands::MakeKeepUsersCommand(*std::move(users), first && foreign));
     }
     if (job.start) logged.push_back(commands::MakeGenerationCommand(*job.start));
@@ -632,7 +927,8 @@ class Recovery {
     });
     const uint64_t number = GenerationNumber(generation);
     if (status.ok() && id != shard::kNoShard)
-      fmt::print("{}: generation {} serves\n", Label(id), number);
+      Print(fmt::format("{}: generation {} serves\n", Label(id), number),
+            Listed("recovered", {{"shard", id}, {"generation", number}}));
     if (status.ok()) return {};
     return {StatusCode::kAborted,
             fmt::format("generation {} has begun, but {}; see kiwi-ctl status", number,
@@ -645,15 +941,17 @@ class Recovery {
   identity::Nodes& nodes_;
   Sources sources_;
   const std::string password_;  // Empty unless it is to be set.
-  std::vector<ShardId> lost_;   // These shards need not answer.
+  std::vector<ShardId> lost_;   // Shards that need not answer.
   ClusterSurvey cluster_;
-  shard::SlotSet planned_;  // The slots whose keys the plan is about.
-  std::string facts_;       // See Tell.
+  shard::SlotSet planned_;               // The slots whose keys the plan is about.
+  ShardId described_ = shard::kNoShard;  // The shard whose plan is being printed.
+  std::string facts_;                    // The input of the plan's hash.
 };
 
 }  // namespace
 
 Status Recover(RaftAccessOptions access_options, const RecoverOptions& options) {
+  Report({{"recovered", Json::array()}});
   const bool plain = options.from.empty() && options.from_node == 0 && !options.empty &&
                      options.password_file.empty() && !options.waive;
   if (plain && access_options.addresses.empty())
@@ -671,7 +969,7 @@ Status Recover(RaftAccessOptions access_options, const RecoverOptions& options) 
     };
     if (cluster.ok() && HasEnded(*cluster, options) &&
         std::ranges::all_of(cluster->groups, is_fine)) {
-      fmt::print("nothing to recover: generation {} has ended\n", options.generation);
+      PrintLine(fmt::format("nothing to recover: generation {} has ended", options.generation));
       return {};
     }
   }

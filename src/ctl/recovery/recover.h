@@ -8,11 +8,11 @@
 
 #include "backup/frame.h"
 #include "base/status.h"
-#include "ctl/recovery/raft_access.h"
+#include "ctl/recovery/survey.h"
 
 namespace kiwi::ctl {
 
-// The fields have the values of the flags. Numbers are 0 if their flag is missing.
+// The values of the flags. A number is 0 if its flag is missing.
 struct RecoverOptions {
   uint32_t shard = 0;
   std::vector<uint32_t> lost;

@@ -1,26 +1,81 @@
-// Finds the nodes of all shards of a cluster, and what they know, for `kiwi-ctl recover`.
+// Reaches nodes on their raft ports, and finds the nodes of all shards and what they know.
+//
+// A raft port needs the raft secret, and no password. A node without a raft port takes the same requests on its client port.
 #pragma once
 
 #include <cstdint>
 #include <map>
+#include <memory>
 #include <optional>
 #include <span>
+#include <string>
 #include <vector>
 
-#include "ctl/recovery/sources.h"
+#include "base/function_ref.h"
+#include "base/status.h"
+#include "ctl/cluster_client.h"
 #include "identity/protocol.h"
 #include "identity/view.h"
 #include "shard/core/generation.h"
+#include "shard/core/state.h"
 
 namespace kiwi::ctl {
 
+// --- raft ports ---
+
+struct RaftAccessOptions {
+  std::vector<std::string> addresses;  // If empty, a node of `cluster` is asked for them.
+  ClusterClientOptions cluster;
+  std::string secret_file;
+  TlsFlags tls;  // With a certificate, the raft ports use TLS, unless `plain` is set.
+  bool plain = false;
+};
+
+struct RaftAccess {
+  std::unique_ptr<identity::Nodes> nodes;
+  std::vector<Address> addresses;  // Not empty.
+};
+
+// `options` must outlive the result, which reads the password from them at each login.
+Result<RaftAccess> OpenRaftAccess(const RaftAccessOptions& options);
+
+// Returns true if the node has its group's data, and follows a leader.
+bool IsInService(const identity::NodeView& node);
+// Repeats `attempt` while it returns kBusy, for at most `timeout_ms`. Returns its last result.
+Status RetryWhileBusy(int64_t timeout_ms, FunctionRef<Status()> attempt);
+
+// --- the survey ---
+
+// A backup, or an archive replayed up to the target.
+struct SourceFile {
+  std::string origin;  // The path that the operator has given.
+  std::string path;    // A backup with the same data.
+  std::string name;    // See backup::Image::name.
+  int64_t unix_ms = 0;
+  bool ends_early = false;  // The archive ends before the target.
+  raft::SnapshotMeta meta;
+  shard::ShardState state;
+  bool has_other_databases = false;  // Has keys outside of database 0.
+};
+
+// The node whose data a recovery may keep. `node` is null if there is none.
+struct Survivor {
+  const identity::Surveyed* node = nullptr;
+  shard::SlotSet slots;     // The slots whose keys it has.
+  shard::SlotSet arriving;  // The subset that another shard is still handing over.
+};
+
+// Returns the slots whose keys are complete in data with this state.
+shard::SlotSet SlotsHeld(const shard::ShardState& state);
+
+// The nodes of one shard.
 struct Group {
-  raft::Membership known;  // As far as other shards or a backup know it.
+  raft::Membership known;  // The membership according to other shards or a backup.
   std::vector<identity::Surveyed> nodes;
 
-  // Returns the newest generation that has begun, as far as anybody knows.
+  // Returns the newest generation that any node or backup knows of.
   uint64_t Generation() const;
-  // Returns the worst that the shard's leader has learned by checking in.
+  // Returns the result of the leader's check-in (shard/core/check_in.h), or the worst one if several nodes lead.
   identity::Condition CheckedIn() const;
 };
 
@@ -32,14 +87,14 @@ struct ClusterSurvey {
   bool HasDiskAt(const Address& address) const;
 };
 
-// Begins at `addresses`. If all nodes there are blank, they are taken for the cluster of `files`, unless that still runs
-// elsewhere. Blank nodes that no shard expects go to `newcomers_shard`, or else to the only shard.
-// Returns kBusy if no node answers.
+// Surveys the nodes at `addresses`, and all shards that they know of. If all those nodes are blank, they stand in for
+// the cluster of `files`, unless it still runs elsewhere. Blank nodes that no shard expects go to `newcomers_shard`, or
+// else to the only shard. Returns kBusy if no node answers.
 Result<ClusterSurvey> SurveyCluster(identity::Nodes& nodes, const std::vector<Address>& addresses,
                                     std::span<const SourceFile> files,
                                     shard::ShardId newcomers_shard);
 
-// Returns the founder that has applied most.
+// Returns the founder with the newest data.
 Survivor FindSurvivor(std::span<const identity::Surveyed> founders);
 
 // Returns the node of any shard that has the newest users, even on a damaged disk, or null. A donor that keeps its log

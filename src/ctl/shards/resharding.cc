@@ -3,21 +3,267 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <chrono>
 #include <cstdint>
-#include <cstdio>
+#include <nlohmann/json.hpp>
+#include <set>
 #include <string>
+#include <thread>
 #include <utility>
 #include <vector>
 
 #include "ctl/output.h"
-#include "ctl/shards/slot_mover.h"
 #include "ctl/shards/topology.h"
-#include "ctl/status.h"
 
 namespace kiwi::ctl {
+
+// --- the client of shard 1 ---
+
 namespace {
 
-// Each further plan follows a migration by somebody else, who works towards the same goal.
+constexpr int64_t kPollMinMs = 20;
+constexpr int64_t kPollMaxMs = 500;
+
+}  // namespace
+
+DirectoryClient::DirectoryClient(ClusterClientOptions options, Clock* clock,
+                                 std::function<bool()> interrupted)
+    : options_(std::move(options)), clock_(clock), interrupted_(std::move(interrupted)) {}
+
+Result<Value> DirectoryClient::Send(const std::vector<std::string>& command) {
+  if (!located_) {
+    KIWI_ASSIGN_OR_RETURN(const Topology topology, ReadTopology(options_, clock_));
+    FollowFirstShard(topology);
+  }
+  Result<Value> reply = Repeat(options_, command);
+  if (reply.ok() || reply.status().code() == StatusCode::kInvalidArgument) return reply;
+  return reply.status().WithContext("the first shard");
+}
+
+Result<Value> DirectoryClient::Send(const Shard& shard, const std::vector<std::string>& command) {
+  Result<Value> reply = Repeat(OptionsFor(shard, options_), command);
+  if (!reply.ok()) return reply.status().WithContext(shard.Label());
+  return reply;
+}
+
+Result<Topology> DirectoryClient::Read() {
+  KIWI_ASSIGN_OR_RETURN(const Value reply, Send({"SHARD", "STATUS"}));
+  KIWI_ASSIGN_OR_RETURN(Topology topology, ParseTopology(reply, options_.connect.tls != nullptr));
+  FollowFirstShard(topology);
+  return topology;
+}
+
+Result<shard::ShardId> DirectoryClient::AddShard(std::vector<std::string> nodes) {
+  nodes.insert(nodes.begin(), {"SHARD", "ADD"});
+  KIWI_ASSIGN_OR_RETURN(const Value reply, Send(nodes));
+  return static_cast<shard::ShardId>(reply.number());
+}
+
+Result<Topology> DirectoryClient::Await(FunctionRef<bool(const Topology&)> reached) {
+  int64_t all_up_ns = clock_->MonotonicNs();
+  for (int64_t pause_ms = kPollMinMs;; pause_ms = std::min(pause_ms * 3 / 2, kPollMaxMs)) {
+    KIWI_ASSIGN_OR_RETURN(Topology topology, Read());
+    if (reached(topology)) return topology;
+    const auto down = std::ranges::find(topology.shards, false, &Shard::ok);
+    if (down == topology.shards.end()) {
+      all_up_ns = clock_->MonotonicNs();
+    } else if (clock_->MonotonicNs() - all_up_ns > options_.timeout_ms * 1'000'000) {
+      return Status(StatusCode::kUnavailable, down->Label() + " is down; see kiwi-ctl status");
+    }
+    KIWI_RETURN_IF_ERROR(Pause(pause_ms));
+  }
+}
+
+Result<Value> DirectoryClient::Repeat(const ClusterClientOptions& cluster,
+                                      const std::vector<std::string>& command) {
+  const int64_t deadline_ns = clock_->MonotonicNs() + cluster.timeout_ms * 1'000'000;
+  while (true) {
+    Result<Value> reply = ClusterClient(cluster, clock_).SendToLeader(command);
+    const bool unknown = reply.ok() ? reply->error_code() == "UNKNOWN"
+                                    : reply.status().code() == StatusCode::kAborted;
+    if (!unknown || clock_->MonotonicNs() > deadline_ns) {
+      if (reply.ok() && reply->error) return Status(StatusCode::kInvalidArgument, reply->text);
+      if (reply.ok() || reply.status().code() == StatusCode::kInvalidArgument) return reply;
+      return Status(StatusCode::kUnavailable, std::string(reply.status().message()));
+    }
+    KIWI_RETURN_IF_ERROR(Pause(kPollMaxMs));
+  }
+}
+
+// Switches to the nodes of shard 1. A cluster without shards is about to become shard 1, so its nodes are kept.
+void DirectoryClient::FollowFirstShard(const Topology& topology) {
+  located_ = true;
+  if (const Shard* first = topology.Find(shard::kFirstShard)) {
+    options_ = OptionsFor(*first, options_);
+  }
+}
+
+Status DirectoryClient::Pause(int64_t pause_ms) const {
+  if (interrupted_ && interrupted_()) return {StatusCode::kAborted, "interrupted"};
+  std::this_thread::sleep_for(std::chrono::milliseconds(pause_ms));
+  return {};
+}
+
+// --- one migration ---
+
+namespace {
+
+constexpr int kMigrationAttemptsMax = 10;
+
+bool IsExport(const Value& migration) { return migration["operation"].text == "EXPORT"; }
+
+bool HasEnded(const Value& migration) {
+  const std::string& state = migration["state"].text;
+  return state == "success" || state == "failed" || state == "cancelled";
+}
+
+// Asks the source for one migration, and follows it to its end.
+class Attempt {
+ public:
+  Attempt(DirectoryClient* directory, Shard source, Shard target, shard::SlotSet slots)
+      : directory_(*directory),
+        source_(std::move(source)),
+        target_(std::move(target)),
+        slots_(std::move(slots)) {}
+
+  // Returns kNotLeader if the migration has failed and either shard has had an election meanwhile.
+  Status Run(FunctionRef<void(const std::string&)> report) {
+    KIWI_ASSIGN_OR_RETURN(const int64_t term, Term());
+    KIWI_ASSIGN_OR_RETURN(const Value before, Migrations());
+    for (const Value& migration : before.items) earlier_.insert(migration["name"].text);
+
+    // A request whose reply was lost is sent again and then refused, so only the list tells the outcome.
+    const Status asked = directory_.Send(source_, Request()).status();
+    if (!asked.ok() && asked.code() != StatusCode::kInvalidArgument) return asked;
+    KIWI_ASSIGN_OR_RETURN(const Value migration, AwaitEnd(report));
+    if (migration["state"].text == "success") return {};
+    if (migration["state"].text == "cancelled") {
+      return {StatusCode::kAborted, "somebody has cancelled the migration"};
+    }
+    if (contended_) return {StatusCode::kBusy, "another migration has come first"};
+
+    KIWI_ASSIGN_OR_RETURN(const bool elected, HasElected(term));
+    return {elected ? StatusCode::kNotLeader : StatusCode::kUnavailable,
+            asked.ok() ? "the migration has failed: " + migration["message"].text
+                       : std::string(asked.message())};
+  }
+
+ private:
+  Result<int64_t> Term() {
+    KIWI_ASSIGN_OR_RETURN(const Value status, directory_.Send(source_, {"RAFT.STATUS"}));
+    return status["term"].number();
+  }
+
+  // The target may be unreachable, so only the first shard is asked about it.
+  Result<bool> HasElected(int64_t source_term) {
+    KIWI_ASSIGN_OR_RETURN(const int64_t term, Term());
+    KIWI_ASSIGN_OR_RETURN(const Topology topology, directory_.Read());
+    const Shard* const target = topology.Find(target_.id);
+    return term != source_term ||
+           (target != nullptr && target->ok && target->leader != target_.leader);
+  }
+
+  Result<Value> Migrations() { return directory_.Send(source_, {"CLUSTER", "GETSLOTMIGRATIONS"}); }
+
+  std::vector<std::string> Request() const {
+    std::vector<std::string> words = {"CLUSTER", "MIGRATESLOTS", "SLOTSRANGE"};
+    for (const shard::SlotRange& range : slots_.ranges()) {
+      words.insert(words.end(), {std::to_string(range.first), std::to_string(range.last)});
+    }
+    words.insert(words.end(), {"NODE", target_.nodes.front().name});
+    return words;
+  }
+
+  // Returns this attempt's entry in the source's list, or an empty value. Sets `contended_` if another migration runs.
+  Result<Value> FindOwnEntry() {
+    KIWI_ASSIGN_OR_RETURN(const Value migrations, Migrations());
+    Value own;
+    for (const Value& migration : migrations.items) {
+      const bool is_new = !earlier_.contains(migration["name"].text);
+      if (is_new && !own.list && IsOwn(migration)) {
+        own = migration;
+      } else if (is_new || !HasEnded(migration)) {
+        contended_ = true;
+      }
+    }
+    return own;
+  }
+
+  bool IsOwn(const Value& migration) const {
+    const Result<shard::SlotSet> slots = ParseSlots(migration["slot_ranges"].text);
+    return IsExport(migration) && slots.ok() && *slots == slots_;
+  }
+
+  Result<Value> AwaitEnd(FunctionRef<void(const std::string&)> report) {
+    Result<Value> own = Value();
+    std::string reported;
+    const auto ended = [&](const Topology&) {
+      own = FindOwnEntry();
+      if (!own.ok() || !own->list || HasEnded(*own)) return true;
+      const std::string& state = (*own)["state"].text;
+      // The state stays "aborting" for as long as the target is unreachable.
+      if (state == "aborting") return true;
+      if (std::exchange(reported, state) != state) report(state);
+      return false;
+    };
+    KIWI_RETURN_IF_ERROR(directory_.Await(ended).status());
+    return own;
+  }
+
+  DirectoryClient& directory_;
+  const Shard source_;
+  const Shard target_;
+  const shard::SlotSet slots_;
+  std::set<std::string> earlier_;  // The migrations that were listed before the request.
+  bool contended_ = false;
+};
+
+// Waits until no shard takes part in a migration, and returns the topology of that moment.
+Result<Topology> AwaitNoMigration(DirectoryClient* directory) {
+  return directory->Await([](const Topology& topology) {
+    return std::ranges::none_of(topology.shards, &Shard::migrating);
+  });
+}
+
+bool HasArrived(const Topology& topology, const SlotMove& move) {
+  const Shard* const source = topology.Find(move.source);
+  return source == nullptr || !source->slots.Overlaps(move.slots);
+}
+
+}  // namespace
+
+std::vector<Value> RunningExports(const Value& migrations) {
+  std::vector<Value> running = migrations.items;
+  std::erase_if(running, [](const Value& entry) { return !IsExport(entry) || HasEnded(entry); });
+  return running;
+}
+
+Status MoveSlots(DirectoryClient* directory, const SlotMove& move,
+                 FunctionRef<void(const std::string&)> report) {
+  for (int attempt = 1;; ++attempt) {
+    KIWI_ASSIGN_OR_RETURN(const Topology topology, AwaitNoMigration(directory));
+    const Shard* const source = topology.Find(move.source);
+    const Shard* const target = topology.Find(move.target);
+    if (target != nullptr && target->slots.Contains(move.slots)) return {};
+    if (source == nullptr || target == nullptr || !source->slots.Contains(move.slots)) {
+      return {StatusCode::kBusy, "the slots have moved meanwhile"};
+    }
+    Status status = Attempt(directory, *source, *target, move.slots).Run(report);
+    if (status.ok()) break;
+    // The balancer may have been faster.
+    if (const Result<Topology> now = directory->Read(); now.ok() && HasArrived(*now, move))
+      continue;
+    if (status.code() != StatusCode::kNotLeader || attempt == kMigrationAttemptsMax) return status;
+    report(std::string(status.message()) + "; trying again");
+  }
+  return directory->Await([&move](const Topology& now) { return HasArrived(now, move); }).status();
+}
+
+// --- the commands ---
+
+namespace {
+
+// A new plan is needed only after another actor has moved slots towards the same goal, so the limit can be high.
 constexpr int kPlansMax = 1000;
 
 struct PlannedMove {
@@ -34,7 +280,7 @@ Result<Topology> ReadSharded(DirectoryClient* directory) {
 
 // Returns the server's plan. Unless `only_source` is kNoShard, it keeps only the moves from that shard.
 Result<MovePlan> FetchPlan(DirectoryClient* directory, shard::ShardId only_source) {
-  KIWI_ASSIGN_OR_RETURN(const Value reply, directory->Tell({"SHARD", "PLAN", "SLOTS"}));
+  KIWI_ASSIGN_OR_RETURN(const Value reply, directory->Send({"SHARD", "PLAN", "SLOTS"}));
   MovePlan plan;
   for (const Value& action : reply.items) {
     if (action["action"].text != "migrate") {
@@ -49,21 +295,29 @@ Result<MovePlan> FetchPlan(DirectoryClient* directory, shard::ShardId only_sourc
   return plan;
 }
 
-void PrintPlan(const MovePlan& plan) {
-  if (plan.empty()) return PrintLine("No slots need to move.");
+Json JsonOfMove(const PlannedMove& planned) {
+  return {{"source", planned.move.source},
+          {"target", planned.move.target},
+          {"slots", planned.move.slots.ToString()},
+          {"bytes", planned.bytes}};
+}
+
+std::string DescribePlan(const MovePlan& plan) {
+  if (plan.empty()) return "No slots need to move.\n";
   std::vector<TableRow> rows = {{"step", "from", "to", "slots", "size", "ranges"}};
   for (const auto& [move, bytes] : plan) {
     rows.push_back({std::to_string(rows.size()), fmt::format("shard {}", move.source),
                     fmt::format("shard {}", move.target), std::to_string(move.slots.size()),
                     DescribeSize(bytes), DescribeSlots(move.slots)});
   }
-  std::fputs(Table(rows).c_str(), stdout);
-  std::fflush(stdout);
+  return Table(rows);
 }
 
 Status ShowPlan(DirectoryClient* directory, shard::ShardId only_source) {
   KIWI_ASSIGN_OR_RETURN(const MovePlan plan, FetchPlan(directory, only_source));
-  PrintPlan(plan);
+  Json moves = Json::array();
+  for (const PlannedMove& planned : plan) moves.push_back(JsonOfMove(planned));
+  Print(DescribePlan(plan), {{"plan", moves}});
   return {};
 }
 
@@ -85,12 +339,13 @@ Status CarryOut(DirectoryClient* directory, const MovePlan& plan, const Topology
     };
     KIWI_RETURN_IF_ERROR(MoveSlots(directory, move, report));
     report("done");
+    Report(Listed("moved", JsonOfMove(plan[i])));
     moved = moved | move.slots;
   }
   return {};
 }
 
-// Carries out one whole plan. It asks for no further one, because writes would keep it busy for ever.
+// Carries out one whole plan. It does not continue until the plan is empty, because under writes that may never happen.
 Status FollowPlan(DirectoryClient* directory, shard::ShardId only_source) {
   for (int round = 1;; ++round) {
     KIWI_ASSIGN_OR_RETURN(Topology topology, directory->Read());
@@ -99,7 +354,7 @@ Status FollowPlan(DirectoryClient* directory, shard::ShardId only_source) {
       KIWI_ASSIGN_OR_RETURN(topology, AwaitNoMigration(directory));
     }
     KIWI_ASSIGN_OR_RETURN(const MovePlan plan, FetchPlan(directory, only_source));
-    PrintPlan(plan);
+    Print(DescribePlan(plan), {{"moved", Json::array()}});
     Status status = CarryOut(directory, plan, topology);
     if (status.code() != StatusCode::kBusy || round == kPlansMax) return status;
     PrintLine(fmt::format("Planning again, because {}.", status.message()));
@@ -128,9 +383,10 @@ Status PreviewAddition(DirectoryClient* directory, const std::string& raft_addre
     bytes += shard.bytes;
     sharing += shard.draining ? 0 : 1;
   }
-  PrintLine(
-      fmt::format("Would make a shard of these nodes, and move {} there.",
-                  topology.sharded() ? "about " + DescribeSize(bytes / sharing) : "half the data"));
+  Print(
+      fmt::format("Would make a shard of these nodes, and move {} there.\n",
+                  topology.sharded() ? "about " + DescribeSize(bytes / sharing) : "half the data"),
+      {{"bytes", bytes / sharing}});
   return {};
 }
 
@@ -149,18 +405,14 @@ Status Drain(DirectoryClient* directory, shard::ShardId id) {
   const Shard* const shard = topology.Find(id);
   if (shard == nullptr) return {};
   KIWI_RETURN_IF_ERROR(CheckSettled(*shard));
-  Status removed = directory->Tell({"SHARD", "REMOVE", std::to_string(id)}).status();
-  if (removed.ok()) return removed;
-  // If the first reply was lost, the repeated command has found no such shard.
-  KIWI_ASSIGN_OR_RETURN(const Topology after, directory->Read());
-  return after.Find(id) == nullptr ? Status() : removed;
+  return directory->Send({"SHARD", "REMOVE", std::to_string(id)}).status();
 }
 
 Status EvenOut(DirectoryClient* directory) {
   KIWI_RETURN_IF_ERROR(FollowPlan(directory, shard::kNoShard));
   KIWI_ASSIGN_OR_RETURN(const Topology topology, AwaitNoMigration(directory));
   for (const Shard& shard : topology.shards) KIWI_RETURN_IF_ERROR(CheckSettled(shard));
-  // The server refuses a further plan if a full shard has kept this one short.
+  // If a full shard has cut the plan short, the server refuses the next one and says why.
   const Status further = FetchPlan(directory, shard::kNoShard).status();
   return further.code() == StatusCode::kInvalidArgument ? further : Status();
 }
@@ -173,7 +425,7 @@ Status AddShard(DirectoryClient* directory, const std::vector<std::string>& node
                 bool dry_run) {
   if (dry_run) return PreviewAddition(directory, nodes.front());
   KIWI_ASSIGN_OR_RETURN(const shard::ShardId id, directory->AddShard(nodes));
-  PrintLine(fmt::format("These nodes are shard {}.", id));
+  Print(fmt::format("These nodes are shard {}.\n", id), {{"shard", id}});
   const auto is_up = [id](const Topology& topology) {
     const Shard* const added = topology.Find(id);
     return added == nullptr || added->ok;
@@ -184,34 +436,45 @@ Status AddShard(DirectoryClient* directory, const std::vector<std::string>& node
   return {};
 }
 
-Status RemoveShard(DirectoryClient* directory, shard::ShardId id, bool dry_run) {
+Status RemoveShard(DirectoryClient* directory, shard::ShardId id, bool dry_run, bool yes) {
   KIWI_ASSIGN_OR_RETURN(const Topology topology, ReadSharded(directory));
   const Shard* const shard = topology.Find(id);
-  if (shard == nullptr) return {StatusCode::kNotFound, fmt::format("there is no shard {}", id)};
+  Report({{"shard", id}});
+  if (shard == nullptr) {
+    // The server changes nothing then. It accepts the number of a removed shard, and refuses an unused one.
+    KIWI_RETURN_IF_ERROR(directory->Send({"SHARD", "REMOVE", std::to_string(id)}).status());
+    PrintLine(fmt::format("Shard {} is removed already.", id));
+    return {};
+  }
   if (id == shard::kFirstShard) {
     return {StatusCode::kInvalidArgument,
             "shard 1 keeps the list of shards, and cannot be removed"};
   }
+  const Address first = directory->options().nodes.front();
+  const std::string plan = fmt::format(
+      "move the {} slots of shard {} ({}) to the other shards, and remove it from cluster {} at "
+      "{}.",
+      shard->slots.size(), id, DescribeSize(shard->bytes), topology.cluster_id, first.ToString());
   if (dry_run) {
-    PrintLine(
-        fmt::format("Would move the {} slots of shard {} ({}) to the other shards, and remove it.",
-                    shard->slots.size(), id, DescribeSize(shard->bytes)));
+    Print("Would " + plan + "\n", {{"slots", shard->slots.ToString()}, {"bytes", shard->bytes}});
     return shard->draining ? ShowPlan(directory, id) : Status();
   }
-  KIWI_RETURN_IF_ERROR(directory->Tell({"SHARD", "DRAIN", std::to_string(id)}).status());
+  KIWI_RETURN_IF_ERROR(Confirm("This will " + plan, yes));
+  KIWI_RETURN_IF_ERROR(directory->Send({"SHARD", "DRAIN", std::to_string(id)}).status());
   KIWI_RETURN_IF_ERROR(WithAdvice(
-      Drain(directory, id),
-      fmt::format("{} To keep the shard instead: kiwi-ctl shard drain {} cancel", kRunAgain, id)));
+      Drain(directory, id), fmt::format("{} To keep the shard instead: {} shard drain {} cancel",
+                                        kRunAgain, CtlCommand(directory->options(), {first}), id)));
   PrintLine(fmt::format(
       "Shard {} is removed. Stop its nodes once no client has only their addresses.", id));
   return {};
 }
 
-Status RemoveShardAt(DirectoryClient* directory, const Address& raft_address, bool dry_run) {
+Status RemoveShardAt(DirectoryClient* directory, const Address& raft_address, bool dry_run,
+                     bool yes) {
   const std::string address = raft_address.ToString();
   KIWI_ASSIGN_OR_RETURN(const Topology topology, directory->Read());
   for (const Shard& shard : topology.shards) {
-    if (HasNodeAt(shard, address)) return RemoveShard(directory, shard.id, dry_run);
+    if (HasNodeAt(shard, address)) return RemoveShard(directory, shard.id, dry_run, yes);
   }
   PrintLine(fmt::format("No shard has a node with the raft address {}.", address));
   return {};

@@ -1,30 +1,92 @@
-// `kiwi-ctl shard add`, `shard remove` and `rebalance`. They print their plan and their progress, and succeed
-// only when all is done. With `dry_run` they change nothing.
+// `kiwi-ctl shard add`, `shard remove` and `rebalance`, and the client of shard 1 through which they move slots.
 //
-// They leave the balancer on, because an interrupted command could not turn it on again. Instead they follow the
-// balancer's own plan, wait for its migrations, and ask for a new plan whenever it has moved slots.
+// The commands leave the balancer on, because an interrupted command could not turn it back on. Instead they follow
+// the balancer's own plan, wait for its migrations, and ask for a new plan whenever it has moved slots.
 #pragma once
 
+#include <cstdint>
+#include <functional>
 #include <string>
 #include <vector>
 
+#include "base/clock.h"
+#include "base/function_ref.h"
 #include "base/status.h"
 #include "ctl/cluster_client.h"
-#include "ctl/shards/directory_client.h"
+#include "ctl/shards/topology.h"
 #include "shard/core/slots.h"
 
 namespace kiwi::ctl {
+
+// --- the client of shard 1 ---
+
+// Talks to the leader of shard 1, which keeps the directory and runs the planner. Not thread-safe.
+class DirectoryClient {
+ public:
+  // `options.nodes` may belong to any shard, or to a cluster without shards. Waiting ends with kAborted once
+  // `interrupted`, which may be empty, returns true.
+  DirectoryClient(ClusterClientOptions options, Clock* clock,
+                  std::function<bool()> interrupted = {});
+
+  // Sends an idempotent command to the leader of shard 1 or of `shard`, and repeats it after a failover. An error reply
+  // becomes kInvalidArgument, and a timeout kUnavailable.
+  Result<Value> Send(const std::vector<std::string>& command);
+  Result<Value> Send(const Shard& shard, const std::vector<std::string>& command);
+
+  Result<Topology> Read();
+  // Makes a shard of the nodes with these raft addresses, and returns its number.
+  Result<shard::ShardId> AddShard(std::vector<std::string> nodes);
+  // Polls the topology until `reached` holds for it, and returns it. A migration may take any time, so this
+  // gives up only when a shard has been down for the timeout.
+  Result<Topology> Await(FunctionRef<bool(const Topology&)> reached);
+
+  const ClusterClientOptions& options() const { return options_; }
+  Clock* clock() const { return clock_; }
+
+ private:
+  Result<Value> Repeat(const ClusterClientOptions& cluster,
+                       const std::vector<std::string>& command);
+  void FollowFirstShard(const Topology& topology);
+  Status Pause(int64_t pause_ms) const;
+
+  ClusterClientOptions options_;  // Has the nodes of shard 1 once `located_` is set.
+  bool located_ = false;
+  Clock* const clock_;
+  const std::function<bool()> interrupted_;
+};
+
+// --- one migration ---
+
+struct SlotMove {
+  shard::ShardId source = shard::kNoShard;
+  shard::ShardId target = shard::kNoShard;
+  shard::SlotSet slots;
+};
+
+// Returns the entries of a reply to CLUSTER GETSLOTMIGRATIONS that are exports and have not ended.
+std::vector<Value> RunningExports(const Value& migrations);
+
+// Moves the slots with CLUSTER MIGRATESLOTS, and returns once the directory shows the new owner. A migration that fails
+// after a change of leader is repeated. Returns kBusy if another migration interferes, and the server's message for any
+// other failure. `report` receives lines about the progress.
+Status MoveSlots(DirectoryClient* directory, const SlotMove& move,
+                 FunctionRef<void(const std::string&)> report);
+
+// --- the commands ---
+
+// They print their plan and their progress, and succeed only when all is done. With `dry_run` they change nothing.
 
 // Makes a shard of the blank nodes with these raft addresses, unless they are one, and waits until it serves. With
 // `rebalance`, it then moves slots there.
 Status AddShard(DirectoryClient* directory, const std::vector<std::string>& nodes, bool rebalance,
                 bool dry_run);
 
-// Moves all slots away from a shard, and removes it.
-Status RemoveShard(DirectoryClient* directory, shard::ShardId id, bool dry_run);
+// Asks for consent, moves all slots away from a shard, and removes it. Succeeds if it was removed before.
+Status RemoveShard(DirectoryClient* directory, shard::ShardId id, bool dry_run, bool yes);
 
 // Removes the shard that has a node with this raft address. Succeeds if there is none, so it can be repeated.
-Status RemoveShardAt(DirectoryClient* directory, const Address& raft_address, bool dry_run);
+Status RemoveShardAt(DirectoryClient* directory, const Address& raft_address, bool dry_run,
+                     bool yes);
 
 // Moves slots until the shards hold about the same amount of data.
 Status Rebalance(DirectoryClient* directory, bool dry_run);

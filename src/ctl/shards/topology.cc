@@ -67,7 +67,7 @@ std::string DescribeSlots(const shard::SlotSet& slots) {
 Result<Topology> ParseTopology(const Value& reply, bool tls) {
   Topology topology;
   if (reply.error) {
-    if (reply.text.starts_with("ERR")) return topology;
+    if (reply.error_code() == "ERR") return topology;
     return Status(StatusCode::kInvalidArgument, reply.text);
   }
   topology.cluster_id = reply["cluster-id"].text;
@@ -82,10 +82,10 @@ Result<Topology> ParseTopology(const Value& reply, bool tls) {
 }
 
 Result<Topology> ReadTopology(const ClusterClientOptions& options, Clock* clock) {
-  // Asking for the client makes TellAny report a broken connection as such.
+  // With a connection argument, a broken connection is kNetwork and not kAborted.
   std::unique_ptr<Client> client;
   KIWI_ASSIGN_OR_RETURN(const Value reply,
-                        ClusterClient(options, clock).TellAny({"SHARD", "STATUS"}, &client));
+                        ClusterClient(options, clock).SendToAny({"SHARD", "STATUS"}, &client));
   return ParseTopology(reply, options.connect.tls != nullptr);
 }
 

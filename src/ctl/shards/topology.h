@@ -15,20 +15,20 @@
 namespace kiwi::ctl {
 
 struct ShardNode {
-  uint64_t id = 0;   // It is unique only within the shard.
-  std::string name;  // These are the 40 hexadecimal digits of CLUSTER MYID.
-  Address address;   // It has the TLS port if kiwi-ctl uses TLS.
+  uint64_t id = 0;   // Unique only within the shard.
+  std::string name;  // CLUSTER MYID.
+  Address address;   // With the TLS port if kiwi-ctl uses TLS.
   std::string raft_address;
 };
 
 struct Shard {
   shard::ShardId id = shard::kNoShard;
-  std::string name;  // These are the 40 hexadecimal digits of CLUSTER MYSHARDID.
+  std::string name;  // CLUSTER MYSHARDID.
   shard::SlotSet slots;
   bool draining = false;
   bool ok = false;
   bool migrating = false;
-  uint64_t leader = 0;  // This is the id of a node, or 0 if no leader is known.
+  uint64_t leader = 0;  // A node id, or 0 if no leader is known.
   int64_t keys = 0;
   int64_t bytes = 0;
   std::vector<ShardNode> nodes;
@@ -36,13 +36,13 @@ struct Shard {
   std::string Label() const { return shard::ShardName(id); }
 };
 
-// A Topology is a plain value. It holds what one node knew at one moment, so it may be out of date.
+// The shards as one node knew them at one moment.
 struct Topology {
   std::string cluster_id;
   int64_t version = 0;
-  shard::ShardId own = shard::kNoShard;  // The node that answered belongs to this shard.
+  shard::ShardId own = shard::kNoShard;  // The shard of the node that answered.
   bool balancing = false;
-  std::vector<Shard> shards;  // They ascend by id. A cluster without shards has none.
+  std::vector<Shard> shards;  // Sorted by id. Empty in a cluster without shards.
 
   bool sharded() const { return !shards.empty(); }
   // Returns null if there is no such shard.

@@ -131,8 +131,10 @@ Status EditDirectory(ShardState& state, const ReserveShardId& change) {
 Status EditDirectory(ShardState& state, const ListShard& change) {
   Directory& directory = state.directory;
   const ShardInfo& shard = change.entry;
-  if (shard.id == kNoShard || shard.id > directory.last_id || shard.nodes.empty())
+  if (shard.id == kNoShard || shard.nodes.empty())
     return Refusal("the entry of " + ShardName(shard.id) + " is malformed");
+  // A shard 1 that was restored from a backup has forgotten the numbers that it reserved later.
+  directory.last_id = std::max(directory.last_id, shard.id);
   if (directory.Find(shard.id) == nullptr) directory.Put(shard);
   return {};
 }

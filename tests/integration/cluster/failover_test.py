@@ -184,16 +184,15 @@ def test_kiwi_ctl_status_fails_while_writes_cannot_commit(start_cluster, all_dis
 
 @pytest.mark.slow
 def test_kiwi_ctl_finds_the_leader_from_any_node(cluster):
-    """kiwi-ctl finds the leader from any node."""
     leader = cluster.leader()
     follower = cluster.followers()[0]
     run = functools.partial(ctl, node=follower)
     shown = run("status")
     assert shown.returncode == 0 and f"leader {leader.id}," in shown.stdout, shown
-    assert len(shown.stdout.splitlines()) == 2 + len(cluster.nodes), shown.stdout
+    assert len(shown.stdout.splitlines()) == 3 + len(cluster.nodes), shown.stdout
     assert run("transfer", follower.id).returncode == 0
     assert follower.leads()
-    refused = run("remove", 98)
+    refused = run("remove", "--yes", 98)
     assert refused.returncode == 1 and "no node 98" in refused.stderr, refused
     cluster.wait_serving()
 

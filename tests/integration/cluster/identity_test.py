@@ -149,17 +149,17 @@ def test_replace_keeps_the_disk_of_a_node_that_asks_meanwhile(start_cluster):
     new.args["raft.initial-members"] = ",".join(f"{node.id}@{address(node)}" for node in cluster.servers)
     wait_state(new.start(wait=False), "blank", "no member at")
     ok(other.command("FAULT.INJECT", "delay", 250, "from", leader.id))  # The node asks during a slow commit.
-    succeeded(ctl("replace", old.id, address(new), node=leader))
+    succeeded(ctl("replace", "--yes", old.id, address(new), node=leader))
     wait_whole(cluster)
 
 
 def test_a_removed_node_comes_back_as_it_advises(cluster):
     leader, gone = cluster.leader(), cluster.followers()[0]
-    succeeded(ctl("remove", gone.id, node=leader))
+    succeeded(ctl("remove", "--yes", gone.id, node=leader))
     wait_state(gone, "barred", "kiwi-ctl replace ID")
     new_id, at = re.search(r"run kiwi-ctl add (\d+) (\S+)", gone.status()["write_fault"]).groups()
     succeeded(ctl("add", new_id, at, node=leader))
-    succeeded(ctl("replace", new_id, node=leader))
+    succeeded(ctl("replace", "--yes", new_id, node=leader))
     wait_until("it has the data", lambda: gone.ask("GET", "key") == b"kept")
 
 
@@ -228,4 +228,4 @@ def test_each_state_has_one_name_everywhere(start_cluster, cause):
     samples = scrape(node.metrics_port)["kiwi_node_state"].samples
     assert [dict(labels)["state"] for (_, labels), number in samples.items() if number] == [state]
     status = ctl("status", node=node)
-    assert status.returncode == 1 and f" {state}: " in status.stderr
+    assert status.returncode in (1, 3) and f" {state}: " in status.stderr

@@ -61,7 +61,7 @@ def test_one_command_goes_on_with_the_survivor_and_bars_old_disks(start_cluster)
     advice = succeeded(try_recover([first], "--yes"))
     assert "nothing to recover" in advice and f"replace {first.id}" in advice
     for server in (first, second):
-        succeeded(ctl("replace", server.id, node=survivor))
+        succeeded(ctl("replace", "--yes", server.id, node=survivor))
     assert cluster.voters() == {1, 2, 3}
     wait_equal(cluster.servers)
 

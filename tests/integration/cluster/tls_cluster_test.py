@@ -204,7 +204,7 @@ def test_a_removed_host_joins_again_with_its_certificate():
     first = founder()
     node = machine(2, {"raft.join": address(first)}).start(wait=False)
     wait_member(node)
-    succeeded(ctl("remove", 2, node=first))
+    succeeded(ctl("remove", "--yes", 2, node=first))
     node.kill()
     shutil.rmtree(node.folder)
     wait_until("it has the data", lambda n=node.start(wait=False): n.ask("GET", "key") == b"kept")

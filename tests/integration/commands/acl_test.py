@@ -387,7 +387,7 @@ def test_a_restart_reports_a_changed_acl_file_until_it_is_loaded(tmp_path):
         wait_until("status names them",
                    lambda: "not in force: added, changed, removed" in ctl("status", node=other).stdout)
 
-        succeeded(ctl("load-users", node=other))
+        succeeded(ctl("load-users", "--yes", node=other))
         wait_until("the report ends", lambda: unapplied_users(restarted) == 0)
         assert restarted.command("ACL", "USERS") == [b"added", b"changed", b"default", b"kept"]
         assert restarted.command("AUTH", "changed", "old").startswith("WRONGPASS")

@@ -140,7 +140,7 @@ def test_a_node_with_writes_that_a_recovery_lost_is_barred(cluster, compacted):
 
     keeper.start(wait=False)
     await_state(keeper, "barred")
-    succeeded(ctl("replace", keeper.id, node=others[0]))
+    succeeded(ctl("replace", "--yes", keeper.id, node=others[0]))
     wait_until("it is caught up", lambda: keeper.ask("GET", "after") == b"yes", 30, 0.1)
     assert keeper.ask("GET", "lost99") is None
     assert (keeper.folder / "quarantine/1/log").exists()

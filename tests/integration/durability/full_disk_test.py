@@ -278,7 +278,7 @@ def test_a_full_follower_stops_a_recovery_before_anything_is_barred(cluster, tmp
     succeeded(ctl("backup", source[1], node=leader))
     node.disk.fill()
     assert "is full" in refusal(try_recover(cluster.servers, "--yes", *source))
-    assert "is full" in refusal(ctl("replace", node.id, node=leader))
+    assert "is full" in refusal(ctl("replace", "--yes", node.id, node=leader))
     assert leader.command("SET", "later", 1) == "OK"
     node.disk.give_back()
     recover(cluster.servers, *source)

@@ -58,7 +58,7 @@ def test_an_intact_node_keeps_its_writes_until_a_recovery(start_cluster, tmp_pat
     wait_until("it reports the divergence", lambda: part(intact) == "log_diverged")
     assert "kiwi-ctl recover" in await_state(intact, "behind")
     assert intact.status()["commit_index"] > 10
-    assert "has writes that the leader lacks" in ctl("replace", intact.id, node=behind).stderr
+    assert "has writes that the leader lacks" in ctl("replace", "--yes", intact.id, node=behind).stderr
     recover(cluster.servers, "--from-node", intact.id)
     cluster.wait_serving()
     assert behind.ask("MGET", "key19", "later") == [b"19", None]

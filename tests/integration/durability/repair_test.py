@@ -253,7 +253,7 @@ def test_a_member_with_a_wiped_log_folder_is_behind_until_it_is_replaced(tmp_pat
     node.kill()
     shutil.rmtree(node.args["raft.log-dir"])
     await_state(node.start(wait=False), "behind")
-    succeeded(ctl("replace", node.id, node=leader))
+    succeeded(ctl("replace", "--yes", node.id, node=leader))
     cluster.wait_serving()
     wait_equal(cluster.servers)
 

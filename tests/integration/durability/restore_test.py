@@ -144,7 +144,7 @@ def test_a_killed_recovery_leaves_no_temporary_files(node, file, tmp_path):
     words, env = on_raft_ports([node], "recover", "--from", file)
     keyboard, terminal = os.openpty()
     with open(out := tmp_path / "out", "w") as stdout:
-        process = subprocess.Popen(ctl_command(*words), stdin=terminal, stdout=stdout,
+        process = subprocess.Popen(ctl_command(*words), stdin=terminal, stderr=stdout,
                                    env=os.environ | env | {"TMPDIR": str(scratch)})
     try:
         wait_until("it asks for consent", lambda: "Type yes" in out.read_text())
@@ -260,11 +260,11 @@ def test_no_node_is_restarted_that_could_not_start_again(start_cluster, file, tm
     leader, follower = cluster.wait_serving(), cluster.followers()[0]
     back_up(leader, file)
     keys.rename(tmp_path / "elsewhere")
-    assert "key file" in refusal(ctl("replace", follower.id, node=leader))
+    assert "key file" in refusal(ctl("replace", "--yes", follower.id, node=leader))
     (tmp_path / "elsewhere").rename(keys)
     (tmp_path / "users").write_text("user default on typo\n")
     assert "could not start again" in refusal(try_recover(cluster.servers, "--yes", "--from", file))
-    assert "could not start again" in refusal(ctl("replace", follower.id, node=leader))
+    assert "could not start again" in refusal(ctl("replace", "--yes", follower.id, node=leader))
     assert follower.command("GET", "later") == b"yes"
 
 

@@ -185,7 +185,7 @@ def test_a_member_without_its_identity_is_behind_until_it_is_replaced(start_clus
     lose_identity(node, damaged)
     assert "storage.backend is" in node.refused_start([*node.command_line(), "--storage.backend", "leveldb"])
     assert "identity" in await_state(node.start(wait=False), "behind")
-    succeeded(ctl("replace", node.id, node=leader))
+    succeeded(ctl("replace", "--yes", node.id, node=leader))
     wait_equal(cluster.servers)
 
 

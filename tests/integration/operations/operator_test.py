@@ -62,11 +62,11 @@ def test_kiwi_ctl_changes_the_membership(cluster):
     succeeded(ctl("add", 9, f"127.0.0.1:{free_port()}", node=follower))
     refused = ctl("promote", 9, node=follower)
     assert refused.returncode == 1 and "caught up" in refused.stderr, refused
-    assert "learner" in succeeded(ctl("status", node=follower))
-    succeeded(ctl("remove", 9, node=follower))
+    assert "learner" in ctl("status", node=follower).stdout
+    succeeded(ctl("remove", "--yes", 9, node=follower))
     refused = ctl("add", 9, f"127.0.0.1:{free_port()}", node=follower)
     assert refused.returncode == 1 and "used before" in refused.stderr, refused
-    succeeded(ctl("remove", 4, node=follower))
+    succeeded(ctl("remove", "--yes", 4, node=follower))
     wait_until("node 4 knows", lambda: new.status().get("part") == "removed")
     cluster.wait_serving()
 
@@ -101,7 +101,7 @@ def test_leader_removes_itself(cluster):
     assert leader.members().get(leader.id) == "voter", "nothing was removed yet"
     # The tool goes to whoever leads by itself.
     target = cluster.wait_serving()
-    succeeded(ctl("remove", target.id, node=target))
+    succeeded(ctl("remove", "--yes", target.id, node=target))
     wait_until("it knows", lambda: target.status().get("part") == "removed")
     del cluster.nodes[target.id]
     left = cluster.wait_serving()
@@ -115,7 +115,7 @@ def test_a_node_learns_that_it_was_removed_while_down(cluster):
     leader = cluster.leader()
     gone = cluster.followers()[0]
     gone.kill()
-    succeeded(ctl("remove", gone.id, node=leader))
+    succeeded(ctl("remove", "--yes", gone.id, node=leader))
     del cluster.nodes[gone.id]
     term = cluster.wait_serving().status()["term"]
     del gone.args[ELECTION]  # it would campaign soon
@@ -368,7 +368,7 @@ def test_spares_wait_for_a_vote(start_cluster):
     refused = ctl("promote", 4, node=leader)
     assert refused.returncode == 1 and "raft.replication-factor" in refused.stderr, refused
     gone = cluster.followers()[0]
-    succeeded(ctl("remove", gone.id, node=leader))
+    succeeded(ctl("remove", "--yes", gone.id, node=leader))
     del cluster.nodes[gone.id]
     wait_until("it votes", lambda: leader.members().get(4) == "voter")
     assert len(leader.members()) == 3

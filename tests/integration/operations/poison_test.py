@@ -185,8 +185,8 @@ def test_the_cluster_waits_for_a_member_that_is_down(start_cluster, remedy):
         wait_until("the record has run", lambda: node.ask("GET", "poison:segfault") == b"alone")
         return
     if remedy == "consent":
-        assert "not stuck at" in ctl("recover", "--void", "1:0", node=node).stderr
-        succeeded(ctl("recover", "--void", position, node=node))
+        assert "not stuck at" in ctl("recover", "--yes", "--void", "1:0", node=node).stderr
+        succeeded(ctl("recover", "--yes", "--void", position, node=node))
         wait_voided(cluster.alive(), 1)
     absent.start(wait=False)
     wait_voided(cluster.servers, 1)
@@ -286,7 +286,7 @@ def test_every_replay_gets_past_a_voided_record(start_cluster, start_node, tmp_p
     for node in blocked:
         stuck_at(node)
         checkpoint_blocker(node).mkdir()
-    succeeded(ctl("recover", "--void", stuck_at(node), node=node))
+    succeeded(ctl("recover", "--yes", "--void", stuck_at(node), node=node))
     wait_voided(blocked, 1)
     wait_until("a write follows", lambda: node.ask("SET", "later", 1) == "OK")
     succeeded(ctl("archive", archive, "--once", node=node))

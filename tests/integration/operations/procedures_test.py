@@ -102,7 +102,7 @@ class Operator:
         cluster.wait_serving()
 
     def replace(self, cluster):
-        self.ctl(cluster.leader(), "replace", cluster.followers()[0].id)
+        self.ctl(cluster.leader(), "replace", "--yes", cluster.followers()[0].id)
 
     def lose_majority(self, cluster):
         survivor, (wiped, old) = cluster.leader(), cluster.followers()
@@ -111,7 +111,7 @@ class Operator:
         recover([survivor], *self.shard)
         old.start(wait=False)
         wait_until("the old disk is barred", lambda: old.status().get("state") == "barred")
-        self.ctl(survivor, "replace", old.id)
+        self.ctl(survivor, "replace", "--yes", old.id)
 
 
 ANY = [Operator.restore, Operator.lose_all_disks, Operator.undo_flush]

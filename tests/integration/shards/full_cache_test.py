@@ -81,7 +81,7 @@ def test_shard_of_a_full_cache_can_be_removed(start_shards):
     ok(shards.admin("SHARD", "DRAIN", 2))
     wait_until("the plan has small steps", lambda: ctl(
         "shard", "remove", 2, "--dry-run", node=first).stdout.count("shard 2  shard 1") >= 4, pause=0.1)
-    succeeded(ctl("shard", "remove", 2, node=first))
+    succeeded(ctl("shard", "remove", "--yes", 2, node=first))
     assert slot_counts(first) == {1: SLOTS}
     assert figure(first, "stats", "evicted_keys") > evicted + len(arriving) // 2
     assert len(set(first.command("KEYS", "*")) & set(arriving)) > len(arriving) // 5

@@ -31,7 +31,7 @@ def test_removed_member_cannot_act_for_a_deleted_user(start_shards):
     first, removed = shards.leader(0), second.followers()[0]
     ok(first.command("ACL", "SETUSER", "former", "on", ">secret", "+@all", "&*"))
     wait_until("the node has the user", lambda: removed.ask("AUTH", "former", "secret") == "OK")
-    succeeded(ctl("remove", removed.id, "force", node=second.leader()))
+    succeeded(ctl("remove", "--yes", removed.id, "force", node=second.leader()))
     wait_until("the node knows of its removal", lambda: "removed" in str(removed.ask("GET", "a")))
     assert first.command("ACL", "DELUSER", "former") == 1
 

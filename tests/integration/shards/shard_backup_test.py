@@ -187,7 +187,7 @@ def test_a_clock_jump_blocks_no_migration_after_a_restore(start_shards, folder):
     await_migration(second, *ENDED)  # It fails unless it is quicker than the clock.
     wipe(second)
     recover([first], "--shard", 2, "--from", folder)
-    succeeded(ctl("shard", "remove", 2, node=first))
+    succeeded(ctl("shard", "remove", "--yes", 2, node=first))
 
 
 def test_a_restore_keeps_arriving_slots_of_a_shard_without_other_keys(start_shards, tmp_path):

@@ -86,12 +86,15 @@ def test_a_cluster_grows_to_three_shards_and_shrinks_to_two(start_shards):
     check(shards, 3)
 
     for refused in (1, 9):
-        assert ctl("shard", "remove", refused, node=first).returncode == 1
+        assert ctl("shard", "remove", "--yes", refused, node=first).returncode == 1
     assert "Would move" in succeeded(ctl("shard", "remove", 2, "--dry-run", node=first))
     at = ("shard", "remove", "--at", raft_address(second.leader()))
     assert "slots of shard 2" in succeeded(ctl(*at, "--dry-run", node=first))
+    unconfirmed = ctl(*at, node=first)
+    assert unconfirmed.returncode == 1 and "slots of shard 2" in unconfirmed.stderr and "--yes" in unconfirmed.stderr
     assert not any(shard["draining"] for shard in shard_status(first)["shards"])
-    assert "Shard 2 is removed" in succeeded(ctl("shard", "remove", 2, node=second.leader()))
+    assert "Shard 2 is removed" in succeeded(ctl("shard", "remove", "--yes", 2, node=second.leader()))
+    assert "removed already" in succeeded(ctl("shard", "remove", "--yes", 2, node=first))
     assert "No shard has" in succeeded(ctl(*at, node=first))
     shards.clusters.remove(second)
     check(shards, 2)
@@ -138,7 +141,7 @@ def test_local_shards_keep_their_slots_when_they_start_again(tmp_path):
     with start() as cluster:
         flags = shlex.split(re.search(r"Try: redis-cli -c -p \d+ (.*)", cluster.said())[1])
         assert slots() == {1: "0-8191", 2: "8192-16383"}
-        run("shard", "remove", 2)
+        run("shard", "remove", "--yes", 2)
     with start(cluster.ports):
         assert slots() == {1: "0-16383"}
     other = ctl("cluster", "create", "--dir", tmp_path)
@@ -180,7 +183,7 @@ def test_commands_work_beside_the_running_balancer(start_shards):
     third = shards.new_cluster()
     succeeded(ctl("shard", "add", *start_blank(third.servers), node=first, timeout=300))
     shards.clusters.append(third)
-    succeeded(ctl("shard", "remove", 2, node=first, timeout=300))
+    succeeded(ctl("shard", "remove", "--yes", 2, node=first, timeout=300))
     del shards.clusters[1]
     check(shards, 2)
 

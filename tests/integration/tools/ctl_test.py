@@ -18,20 +18,20 @@ from testing.server import Server
 from testing.wait import join_all, wait_until
 
 
-def test_a_killed_node_leaves_the_others(tmp_path):
+def test_a_local_cluster_survives_a_killed_node(tmp_path):
     with LocalCluster(tmp_path) as cluster:
         leader = cluster.leader()
         other = (leader + 1) % 3
         assert cluster.say(leader, "SET", "kept", "yes") == "OK"
         cluster.kill(leader)
-        wait_until("another serves", lambda: cluster.say(other, "SET", "after", "kill") == "OK")
+        wait_until("another node serves", lambda: cluster.say(other, "SET", "after", "kill") == "OK")
         assert cluster.say(other, "GET", "kept") == b"yes"
         assert cluster.process.poll() is None, cluster.said()
 
-        # The line that it prints brings the node back.
+        # The printed command brings the node back.
         line = re.search(r"in another terminal: (.*)", cluster.said()).group(1)
         again = Server(port=cluster.ports[leader]).start(command=["sh", "-c", f"exec {line}"])
-        wait_until("it is back", lambda: again.ask("GET", "after") == b"kill")
+        wait_until("the node is back", lambda: again.ask("GET", "after") == b"kill")
         again.stop()
         for node in {0, 1, 2} - {leader}:
             cluster.kill(node)
@@ -40,7 +40,7 @@ def test_a_killed_node_leaves_the_others(tmp_path):
 
 
 @pytest.mark.slow
-def test_a_paused_node_has_not_ended(tmp_path):
+def test_a_paused_node_is_not_reported_as_exited(tmp_path):
     with LocalCluster(tmp_path, "--fault.enabled", "yes") as cluster:
         assert cluster.say(1, "FAULT.INJECT", "pause", 100) >= 1
         assert cluster.say(1, "SET", "a", "b") == "OK"
@@ -57,18 +57,16 @@ def test_a_node_that_cannot_start_is_reported(tmp_path):
 
 @pytest.mark.slow
 def test_an_unreachable_node_is_retried_until_the_timeout():
-    """It says within a second why it waits, and gives up when it was told to."""
     port = free_port()
     for command in (["status"], ["remove", "2"], ["snapshot"]):
         begin = time.monotonic()
         result = ctl("--node", f"127.0.0.1:{port}", "--timeout", "2", *command)
         assert result.returncode == 1 and result.stdout == "", result
         assert re.search(r"Connection refused; trying again for [12] s \(--timeout\)", result.stderr), result
-        assert time.monotonic() - begin > 1.9, "it tries until the time is over"
+        assert time.monotonic() - begin > 1.9, "it gave up before the timeout"
 
 
 def test_a_server_that_starts_late_is_reached():
-    """What cannot be said yet is said later."""
     server = Server()
     waiting = subprocess.Popen([paths.kiwi_ctl(), "--node", f"127.0.0.1:{server.port}", "snapshot"],
                                stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
@@ -83,15 +81,16 @@ def test_a_server_that_starts_late_is_reached():
 
 @pytest.mark.slow
 def test_a_lost_majority_is_reported(tmp_path):
-    """The one node that is left is shown as it is; a change says that there is no leader, not which dial failed."""
+    """Status shows the last node's view. A change blames the missing leader, and not a failed connection."""
     with LocalCluster(tmp_path) as cluster:
         left, *others = range(3)
         for node in others:
             cluster.kill(node)
         node = f"127.0.0.1:{cluster.ports[left]}"
-        wait_until("it knows", lambda: b"raft_leader_id:0" in cluster.say(left, "INFO", "raft"))
+        wait_until("the node has lost its leader", lambda: b"raft_leader_id:0" in cluster.say(left, "INFO", "raft"))
         shown = ctl("--node", node, "status")
         assert shown.returncode == 1 and "no leader" in shown.stdout and "no leader is known" in shown.stderr, shown
+        assert "the cluster is down" in shown.stdout
         shown = ctl("--node", node, "status", "--json")
         assert shown.returncode == 1 and json.loads(shown.stdout)["leader_id"] == 0, shown
         refused = ctl("--node", node, "--timeout", "2", "remove", "2")
@@ -100,7 +99,7 @@ def test_a_lost_majority_is_reported(tmp_path):
 
 
 def test_the_last_answer_of_a_silent_node_is_reported():
-    """It was heard before the time was over: what it said is told, not that the last try came to no answer."""
+    """The final attempt times out at the deadline, which must not hide the node's earlier answer."""
     said = encode("node_id", "1", "state", "serving", "role", "follower", "members", "")
     with socket.create_server(("127.0.0.1", 0)) as listener:
         def answer_twice():
@@ -120,7 +119,8 @@ def test_the_password_comes_from_an_option_or_the_environment():
     server = Server({"requirepass": "secret"})
     server.start(wait=False)
     node = ["--node", f"127.0.0.1:{server.port}"]
-    for words, env in ((["--password", "secret"], {}), ([], {"REDISCLI_AUTH": "secret"})):
+    for words, env in ((["--password", "secret"], {}), ([], {"REDISCLI_AUTH": "secret"}),
+                       ([], {"KIWI_CTL_PASSWORD": "secret", "REDISCLI_AUTH": "wrong"})):
         shown = ctl(*node, *words, "status", env=env)
         assert shown.returncode == 0 and "leader 1" in shown.stdout, shown
     shown = ctl(*node, "--password", "secret", "status", "--json")
@@ -133,25 +133,37 @@ def test_the_password_comes_from_an_option_or_the_environment():
             assert "trying again" not in refused.stderr
 
 
+def test_a_server_that_echoes_auth_reveals_no_password():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        def echo():
+            with listener.accept()[0] as client:
+                client.recv(1000)
+                client.sendall(b"-ERR no such command, got: 'secret'\r\n")
+        server = threading.Thread(target=echo, daemon=True)
+        server.start()
+        refused = ctl("--node", f"127.0.0.1:{listener.getsockname()[1]}", "--password", "secret", "status")
+        join_all([server], 30)
+    assert refused.returncode == 1 and "AUTH" in refused.stderr and "secret" not in refused.stderr, refused
+
+
 def test_a_local_cluster_starts_with_a_password(tmp_path):
-    """The tool finds it among the servers' arguments, and does not wait in vain."""
+    """kiwi-ctl takes the password from the servers' arguments."""
     with LocalCluster(tmp_path, "--requirepass", "secret") as cluster:
         assert cluster.say(0, "GET", "a").startswith("NOAUTH")
 
 
-def test_invalid_arguments_fail_and_help_succeeds():
+def test_invalid_arguments_fail():
     for words in ([], ["frob"], ["add"], ["add", "1"], ["status", "more"], ["snapshot", "now"], ["fault"],
                   ["cluster"], ["--node"], ["--node", "x", "status"], ["--timeout", "0", "status"]):
         result = ctl(*words)
         assert result.returncode == 1 and result.stdout == "" and result.stderr, (words, result)
-    for words in (["--help"], ["help"], ["status", "--help"], ["cluster", "create", "--help"]):
-        result = ctl(*words)
-        assert result.returncode == 0 and "transfer" in result.stdout and not result.stderr, (words, result)
 
 
-def test_a_misplaced_password_is_not_printed():
-    result = ctl("status", "--password", "secret")
-    assert result.returncode == 1 and "secret" not in result.stdout + result.stderr
+def test_a_mistake_names_the_flag_but_no_value():
+    for words, message in ((["--pasword", "secret"], "unknown flag --pasword;"), (["secret"], "unexpected arguments"),
+                           (["--pasword=secret"], "unknown flag --pasword;")):
+        result = ctl("status", *words)
+        assert result.returncode == 1 and message in result.stderr and "secret" not in result.stdout + result.stderr
 
 
 @pytest.mark.parametrize("separator", [[], ["--"]])

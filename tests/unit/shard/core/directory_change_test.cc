@@ -46,8 +46,9 @@ class DirectoryChangeTest : public ::testing::Test {
 
 TEST_F(DirectoryChangeTest, NumbersAreUnique) {
   EXPECT_THAT(Try(one_, ReserveShardId{.shard = 3}), Says("Busy"));
-  EXPECT_THAT(Try(one_, ListShard{.entry = ThreeMembers(4)}), Says("malformed"));
   EXPECT_EQ(Try(one_, ReserveShardId{.shard = 4}), "Ok");
+  EXPECT_EQ(Try(one_, ListShard{.entry = ThreeMembers(5)}), "Ok");
+  EXPECT_THAT(Try(one_, ReserveShardId{.shard = 5}), Says("Busy"));
   EXPECT_THAT(Try(two_, ReserveShardId{.shard = 4}), Says("only shard 1"));
 }
 

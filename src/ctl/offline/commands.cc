@@ -1,0 +1,639 @@
+#include "ctl/offline/commands.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <cstddef>
+#include <cstdint>
+#include <cstdio>
+#include <memory>
+#include <nlohmann/json.hpp>
+#include <optional>
+#include <set>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "acl/users.h"
+#include "backup/reader.h"
+#include "backup/target.h"
+#include "base/function_ref.h"
+#include "base/hash.h"
+#include "base/split_args.h"
+#include "base/status.h"
+#include "base/text.h"
+#include "commands/core/feature_level.h"
+#include "commands/core/redact.h"
+#include "ctl/offline/stored_data.h"
+#include "ctl/output.h"
+#include "datadir/identity.h"
+#include "identity/view.h"
+#include "keyspace/checkpoint_file.h"
+#include "keyspace/scripts.h"
+#include "keyspace/write_checksum.h"
+#include "raft/core/storage.h"
+#include "raft/node/entry_codec.h"
+#include "request/applier.h"
+#include "request/apply_watch.h"
+#include "request/bans.h"
+#include "script/interpreter.h"
+#include "scripting/script_call.h"
+#include "storage/crypt/sealed_files.h"
+#include "storage/fs/filesystem.h"
+
+namespace kiwi::ctl {
+
+// --- commands in the log ---
+
+namespace {
+
+// The views point into the entry.
+struct LoggedCommand {
+  raft::RecordPosition position;  // Shared by the commands of a transaction.
+  raft::Term term = 0;
+  int64_t unix_ms = 0;
+  uint64_t feature_level = 0;
+  std::string_view user;  // Empty for the server's own writes.
+  bool in_transaction = false;
+  uint64_t db = 0;
+  raft::ArgSpan args;
+};
+
+constexpr uint64_t kReadBytes = 4 << 20;
+constexpr size_t kShownArgsMax = 16;
+constexpr size_t kShownArgBytesMax = 64;
+
+// Visits the commands of the reader's current record.
+Status VisitRecord(const raft::RecordReader& reader, LoggedCommand command,
+                   FunctionRef<Status(const LoggedCommand&)> visit) {
+  command.in_transaction = reader.kind() == raft::RecordKind::kTransaction;
+  const raft::TransactionRecord& transaction = reader.transaction();
+  const std::span<const raft::CommandRecord> records =
+      command.in_transaction ? std::span(transaction.commands).first(transaction.command_count)
+                             : std::span(&reader.command(), 1);
+  for (const raft::CommandRecord& record : records) {
+    command.db = record.db;
+    command.args = record.args;
+    KIWI_RETURN_IF_ERROR(visit(command));
+  }
+  return {};
+}
+
+Status VisitCommands(const raft::Entry& entry, FunctionRef<Status(const LoggedCommand&)> visit) {
+  std::string_view in = entry.bytes();
+  raft::Envelope envelope;
+  KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&in, &envelope));
+  LoggedCommand command;
+  command.position.index = entry.index;
+  command.term = entry.term;
+  command.unix_ms = backup::UnixMs(envelope.time);
+  command.feature_level = envelope.feature_level;
+
+  raft::RecordReader reader;
+  size_t unguarded_bytes = 0;  // The bytes that follow the records of the last guard.
+  while (reader.Next(&in)) {
+    if (reader.kind() == raft::RecordKind::kGuard) {
+      command.user = reader.guard().user;
+      unguarded_bytes = in.size() - reader.guard().length;
+    } else if (reader.kind() != raft::RecordKind::kOrigin) {
+      KIWI_RETURN_IF_ERROR(VisitRecord(reader, command, visit));
+      ++command.position.record;
+    }
+    if (in.size() <= unguarded_bytes) command.user = {};
+  }
+  return reader.status();
+}
+
+std::vector<std::string_view> WithoutSecrets(raft::ArgSpan args) {
+  // The rules and records of users hold the hashes of their passwords.
+  if (args[0].starts_with(acl::kUsersCommandPrefix) && args[0] != acl::kDeleteUsersCommand &&
+      args.size() > 2) {
+    return {args[0], args[1], "(redacted)"};
+  }
+  const commands::Command* const known = commands::CommandTable::Get().Find(args);
+  if (known == nullptr) return {args.begin(), args.end()};
+  return commands::RedactedArgs(*known, args);
+}
+
+// Visits the entries from `first` to `last` that the log has, until `visit` returns an error.
+Status ForEachEntry(const raft::LogReader& log, raft::LogIndex first, raft::LogIndex last,
+                    FunctionRef<Status(const raft::Entry&)> visit) {
+  const raft::LogIndex end = std::min(last, log.LastIndex()) + 1;
+  for (raft::LogIndex next = std::max(first, log.FirstIndex()); next < end;) {
+    KIWI_ASSIGN_OR_RETURN(const std::vector<raft::Entry> entries,
+                          log.Entries(next, end, kReadBytes));
+    for (const raft::Entry& entry : entries) KIWI_RETURN_IF_ERROR(visit(entry));
+    next += entries.size();
+  }
+  return {};
+}
+
+// Visits the entry's commands, until `visit` returns an error. Errors name the entry.
+Status ForEachCommand(const raft::Entry& entry, FunctionRef<Status(const LoggedCommand&)> visit) {
+  if (entry.type != raft::EntryType::kNormal || entry.bytes().empty()) return {};
+  const Status status = VisitCommands(entry, visit);
+  return status.ok() ? status : status.WithContext(fmt::format("entry {}", entry.index));
+}
+
+// Returns one line, without passwords or their hashes. Unless `whole` is set, long or many arguments are shortened.
+std::string DescribeCommand(const LoggedCommand& command, bool whole = false) {
+  std::string line =
+      fmt::format("{}:{} term={} time={} user={} db={}{}", command.position.index,
+                  command.position.record, command.term, backup::FormatUtc(command.unix_ms),
+                  command.user.empty() ? "(server)" : QuoteArg(command.user), command.db,
+                  command.in_transaction ? " (exec)" : "");
+  const std::vector<std::string_view> args = WithoutSecrets(command.args);
+  const size_t count = whole ? args.size() : std::min(args.size(), kShownArgsMax);
+  for (const std::string_view arg : std::span(args).first(count)) {
+    const std::string_view shown = whole ? arg : arg.substr(0, kShownArgBytesMax);
+    line += " " + QuoteArg(shown);
+    if (shown.size() < arg.size()) line += fmt::format("...({} bytes)", arg.size());
+  }
+  if (count < args.size()) line += fmt::format(" ...({} arguments)", args.size() - 1);
+  return line;
+}
+
+Json JsonOfCommand(const LoggedCommand& command) {
+  return {{"index", command.position.index},
+          {"record", command.position.record},
+          {"term", command.term},
+          {"time", backup::FormatUtc(command.unix_ms)},
+          {"user", command.user},
+          {"db", command.db},
+          {"in_transaction", command.in_transaction},
+          {"args", WithoutSecrets(command.args)}};
+}
+
+// Returns true if the command, or the one that it wraps, has this name in any case. The log has one form for all
+// script calls, so a name such as EVAL matches all of them.
+bool HasName(const LoggedCommand& command, std::string_view name) {
+  const std::string_view inner = commands::InnerArgs(command.args)[0];
+  const std::string lower = AsciiLower(name);
+  if (AsciiLower(command.args[0]) == lower || AsciiLower(inner) == lower) return true;
+  if (inner != commands::kLoggedScript) return false;
+  const commands::Command* const named = commands::CommandTable::Get().FindByName(name);
+  return named != nullptr && named->Is(commands::kScript);
+}
+
+// --- check and log ---
+
+// Collects errors, so that one fault does not hide the next.
+class Faults {
+ public:
+  void Add(const Status& status) {
+    if (!status.ok()) lines_.append(lines_.empty() ? "" : "\n").append(status.message());
+  }
+  Status ToStatus() const {
+    return lines_.empty() ? Status() : Status(StatusCode::kCorruption, lines_);
+  }
+
+ private:
+  std::string lines_;
+};
+
+// Returns the last entry that the checkpoint contains, or nothing if it is damaged.
+std::optional<raft::SnapshotMeta> CheckCheckpoint(const OfflineSource& source,
+                                                  const std::string& path, Faults* faults,
+                                                  storage::FileOwner owner = {}) {
+  const Result<CheckpointReport> report = InspectCheckpoint(path, source.keys, owner);
+  faults->Add(report.ok() ? report->Loads().WithContext(path) : report.status());
+  if (!report.ok()) return std::nullopt;
+  const raft::Membership& group = report->meta.membership;
+  Print(fmt::format("checkpoint {} index={} keys={} cluster={} shard={} generation={}\n{}", path,
+                    report->meta.index, report->keys, group.cluster_id, group.shard,
+                    identity::GenerationNumber(group.generation), report->salvage_record),
+        Listed("checkpoints", {{"path", path},
+                               {"index", report->meta.index},
+                               {"keys", report->keys},
+                               {"cluster_id", std::to_string(group.cluster_id)},
+                               {"shard", group.shard},
+                               {"generation", identity::GenerationNumber(group.generation)},
+                               {"salvaged", report->salvage_record}}));
+  if (report->shard.sharded())
+    PrintLine(fmt::format("these are the data of shard {} alone", report->shard.id));
+  return report->meta;
+}
+
+Status CheckEntries(const raft::LogReader& log) {
+  uint64_t commands = 0;
+  const auto count = [&commands](const LoggedCommand&) {
+    ++commands;
+    return Status();
+  };
+  KIWI_RETURN_IF_ERROR(ForEachEntry(log, 0, raft::kNoLimit, [&](const raft::Entry& entry) {
+    return ForEachCommand(entry, count);
+  }));
+  Print(
+      fmt::format("log first={} last={} commands={}\n", log.FirstIndex(), log.LastIndex(),
+                  commands),
+      {{"log", {{"first", log.FirstIndex()}, {"last", log.LastIndex()}, {"commands", commands}}}});
+  return {};
+}
+
+// Prints the two numbers by which Raft decides which of two nodes has the newer data.
+Status PrintNewest(const raft::LogReader& log, const raft::SnapshotMeta& checkpoint) {
+  KIWI_ASSIGN_OR_RETURN(const raft::Term log_term, log.TermAt(log.LastIndex()));
+  const auto [term, index] =
+      std::max(std::pair(log_term, log.LastIndex()), std::pair(checkpoint.term, checkpoint.index));
+  Print(fmt::format("newest entry term={} index={}\n", term, index),
+        {{"newest_term", term}, {"newest_index", index}});
+  return {};
+}
+
+Status CheckDirectory(const OfflineSource& source, Faults* faults) {
+  KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<StoppedNode> node, StoppedNode::Open(source));
+  Print(fmt::format("node {} backend={}\n", node->label().node_id, node->label().log_engine),
+        {{"node_id", node->label().node_id}, {"backend", node->label().log_engine}});
+  Print(fmt::format("encryption keys={}\n", storage::KeyNames(node->label().keys)),
+        {{"encryption_keys", storage::KeyNames(node->label().keys)}});
+  const request::StoredMark last_run =
+      request::ReadApplyMark(source.path, node->label().incarnation);
+  if (last_run.mark.failures != 0)
+    Print(fmt::format("the last run ended while it applied a command {}\n", last_run.Describe()),
+          {{"ended_while_applying", last_run.Describe()}});
+  faults->Add(datadir::ReadIdentity(source.path).status());
+  faults->Add(node->WarnOfLostWrites());
+  if (node->label().repairing) {
+    faults->Add({StatusCode::kCorruption, source.path + " has lost data, and is not repaired yet"});
+  }
+
+  const Result<const raft::LogReader*> log = node->OpenLog();
+  if (!log.ok()) {
+    for (const std::string& path : node->ListCheckpoints())
+      CheckCheckpoint(source, path, faults, node->owner());
+    return log.status();
+  }
+  faults->Add(node->CheckTrusted());
+  faults->Add(CheckEntries(**log));
+  const auto checkpoint = CheckCheckpoint(source, node->checkpoint_path(), faults, node->owner());
+  if (!checkpoint) return {};
+  KIWI_RETURN_IF_ERROR(CheckLogContinues(**log, checkpoint->index));
+  return PrintNewest(**log, *checkpoint);
+}
+
+Status CheckArchive(const OfflineSource& source, Faults* faults) {
+  KIWI_ASSIGN_OR_RETURN(const backup::Reader reader,
+                        backup::Reader::Open(source.path, source.keys));
+  const backup::Manifest& manifest = reader.manifest();
+  Print(fmt::format("archive cluster={} shard={} generation={} last={}\n", manifest.cluster_id,
+                    manifest.shard, identity::GenerationNumber(manifest.generation),
+                    manifest.last_index),
+        {{"cluster_id", std::to_string(manifest.cluster_id)},
+         {"shard", manifest.shard},
+         {"generation", identity::GenerationNumber(manifest.generation)},
+         {"last_index", manifest.last_index}});
+  if (manifest.backups.empty())
+    faults->Add({StatusCode::kNotFound, "the archive has no backup yet"});
+  for (const backup::Backup& backup : manifest.backups) {
+    Print(fmt::format("backup index={} time={} {}\n", backup.index,
+                      backup::FormatUtc(backup.unix_ms), backup.stamp),
+          Listed("backups", {{"index", backup.index},
+                             {"time", backup::FormatUtc(backup.unix_ms)},
+                             {"stamp", backup.stamp}}));
+    const Status listed = reader.ReadHost(backup).status();
+    faults->Add(listed);
+    if (listed.ok()) CheckCheckpoint(source, reader.PathOf(backup), faults);
+  }
+  for (const backup::Gap& gap : manifest.Gaps()) faults->Add(gap.ToStatus());
+  for (const backup::LogFile& log : manifest.logs) {
+    faults->Add(reader.ForEachEntry(log.first, log.last, [](const raft::Entry& entry) {
+      return ForEachCommand(entry, [](const LoggedCommand&) { return Status(); });
+    }));
+  }
+  return {};
+}
+
+// Finds the logged commands that mention a word, such as FLUSHALL, in any case. The log holds a script's call, but not
+// the commands that the script runs. So a call also matches if the text of its script or library has the word.
+class TextSearch {
+ public:
+  explicit TextSearch(std::string_view word);
+
+  // Learns the scripts and libraries that the checkpoint stores.
+  Status AddPrograms(const keyspace::CheckpointFile& checkpoint);
+  // Also learns the script or library that the command stores, so pass all commands in the order of the log.
+  bool Matches(const LoggedCommand& command);
+
+ private:
+  bool IsIn(std::string_view text) const;
+  void AddScript(std::string_view text);
+  void AddLibrary(std::string_view text);
+
+  const std::string word_;
+  // Only the programs that contain the word, in lower case.
+  std::set<std::string> script_shas_;
+  std::set<std::string> library_texts_;
+};
+
+TextSearch::TextSearch(std::string_view word) : word_(AsciiLower(word)) {}
+
+bool TextSearch::IsIn(std::string_view text) const {
+  return AsciiLower(text).find(word_) != std::string::npos;
+}
+
+void TextSearch::AddScript(std::string_view text) {
+  if (IsIn(text)) script_shas_.insert(Sha1Hex(text));
+}
+
+void TextSearch::AddLibrary(std::string_view text) {
+  if (IsIn(text)) library_texts_.insert(AsciiLower(text));
+}
+
+Status TextSearch::AddPrograms(const keyspace::CheckpointFile& checkpoint) {
+  KIWI_ASSIGN_OR_RETURN(const auto runs, checkpoint.Runs());
+  const auto run =
+      std::ranges::find(runs, keyspace::BlockKind::kScripts, &keyspace::CheckpointFile::Run::kind);
+  if (run == runs.end()) return {};
+  KIWI_ASSIGN_OR_RETURN(const std::string bytes, checkpoint.ReadAll(*run));
+  keyspace::ScriptStore::State programs;
+  KIWI_RETURN_IF_ERROR(keyspace::ScriptStore::Decode(bytes, &programs));
+  for (const keyspace::ScriptRef& script : programs.scripts) AddScript(script->text);
+  for (const keyspace::LibraryRef& library : programs.libraries) AddLibrary(library->text);
+  return {};
+}
+
+bool TextSearch::Matches(const LoggedCommand& command) {
+  const raft::ArgSpan args = commands::InnerArgs(command.args);
+  const std::string name = AsciiLower(args[0]);
+  const std::string_view program = name == commands::kLoggedScript && args.size() > 1
+                                       ? commands::LoggedProgram(args[1])
+                                       : std::string_view();
+  if (std::ranges::any_of(command.args, [this](std::string_view arg) { return IsIn(arg); })) {
+    if (name == "function") AddLibrary(args.back());
+    AddScript(name == "script" ? args.back() : program);
+    return true;
+  }
+  if (program.empty()) return false;
+  // The text of a library has the names of its functions.
+  const std::string called = AsciiLower(program);
+  return script_shas_.contains(called) ||
+         std::ranges::any_of(library_texts_, [&called](const std::string& text) {
+           return text.find(called) != std::string::npos;
+         });
+}
+
+// Prints the commands that pass a filter.
+class LogPrinter {
+ public:
+  // `filter` must outlive the printer.
+  static Result<LogPrinter> Create(const LogFilter& filter) {
+    LogPrinter printer(filter);
+    if (!filter.from_time.empty()) {
+      KIWI_ASSIGN_OR_RETURN(printer.from_unix_ms_, backup::ParseUtc(filter.from_time));
+    }
+    if (!filter.to_time.empty()) {
+      KIWI_ASSIGN_OR_RETURN(printer.to_unix_ms_, backup::ParseUtc(filter.to_time));
+    }
+    if (!filter.match.empty()) printer.search_.emplace(filter.match);
+    return printer;
+  }
+
+  // A search needs the scripts of a checkpoint, and all entries after it.
+  bool searches() const { return search_.has_value(); }
+  Status AddPrograms(const std::string& path, const backup::Keys& keys) {
+    KIWI_ASSIGN_OR_RETURN(const StoredCheckpoint checkpoint, OpenCheckpoint(path, keys));
+    return search_->AddPrograms(*checkpoint.file).WithContext(path);
+  }
+
+  Status Print(const raft::Entry& entry) {
+    return ForEachCommand(entry, [this](const LoggedCommand& command) {
+      if (!Passes(command)) return Status();
+      // A log has millions of lines, so the text is not flushed after each.
+      const bool written = JsonEnabled()
+                               ? PrintEvent("", JsonOfCommand(command))
+                               : std::puts(DescribeCommand(command, filter_.whole).c_str()) >= 0;
+      if (written) return Status();
+      return Status(StatusCode::kIo, "cannot write to standard output");
+    });
+  }
+
+ private:
+  explicit LogPrinter(const LogFilter& filter) : filter_(filter) {}
+
+  bool Passes(const LoggedCommand& command) {
+    return (!search_ || search_->Matches(command)) && command.position.index >= filter_.from &&
+           command.unix_ms >= from_unix_ms_ && command.unix_ms <= to_unix_ms_ &&
+           (filter_.command.empty() || HasName(command, filter_.command));
+  }
+
+  const LogFilter& filter_;
+  int64_t from_unix_ms_ = INT64_MIN;
+  int64_t to_unix_ms_ = INT64_MAX;
+  std::optional<TextSearch> search_;
+};
+
+Status ListArchive(const OfflineSource& source, const LogFilter& filter, LogPrinter& printer) {
+  KIWI_ASSIGN_OR_RETURN(const backup::Reader reader,
+                        backup::Reader::Open(source.path, source.keys));
+  const std::vector<backup::Backup>& backups = reader.manifest().backups;
+  raft::LogIndex first = filter.from;
+  for (auto backup = backups.rbegin(); printer.searches() && backup != backups.rend(); ++backup) {
+    KIWI_RETURN_IF_ERROR(printer.AddPrograms(reader.PathOf(*backup), source.keys));
+    if (backup->index >= filter.from) continue;
+    first = backup->index + 1;
+    break;
+  }
+  KIWI_RETURN_IF_ERROR(reader.ForEachEntry(
+      first, filter.to, [&printer](const raft::Entry& entry) { return printer.Print(entry); }));
+  Faults faults;
+  for (const backup::Gap& gap : reader.manifest().Gaps()) {
+    if (gap.last >= filter.from && gap.first <= filter.to) faults.Add(gap.ToStatus());
+  }
+  return faults.ToStatus();
+}
+
+}  // namespace
+
+Status CheckData(const OfflineSource& source) {
+  Faults faults;
+  if (backup::IsArchive(source.path)) {
+    faults.Add(CheckArchive(source, &faults));
+  } else if (source.IsDirectory()) {
+    faults.Add(CheckDirectory(source, &faults));
+  } else {
+    CheckCheckpoint(source, source.path, &faults);
+  }
+  KIWI_RETURN_IF_ERROR(faults.ToStatus());
+  PrintLine("no damage found");
+  return {};
+}
+
+Status ListLog(const OfflineSource& source, const LogFilter& filter) {
+  KIWI_ASSIGN_OR_RETURN(LogPrinter printer, LogPrinter::Create(filter));
+  if (backup::IsArchive(source.path)) return ListArchive(source, filter, printer);
+  KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<StoppedNode> node, StoppedNode::Open(source));
+  KIWI_ASSIGN_OR_RETURN(const raft::LogReader* const log, node->OpenLog());
+  if (printer.searches())
+    KIWI_RETURN_IF_ERROR(printer.AddPrograms(node->checkpoint_path(), source.keys));
+  return ForEachEntry(*log, printer.searches() ? 0 : filter.from, filter.to,
+                      [&printer](const raft::Entry& entry) { return printer.Print(entry); });
+}
+
+// --- salvage ---
+
+namespace {
+
+constexpr size_t kCopyBytes = 1 << 20;
+
+// The applier would silently skip a command that this build does not know.
+Status CheckKnown(const LoggedCommand& command) {
+  if (command.feature_level <= commands::SupportedFeatureLevel() &&
+      commands::CommandTable::Get().Find(command.args) != nullptr) {
+    return {};
+  }
+  return {StatusCode::kSerialization, "this kiwi-ctl cannot apply the command " +
+                                          DescribeCommand(command) +
+                                          ": use the one that was built with the server"};
+}
+
+// Loads a checkpoint, replays a log on it, and saves the result as a new checkpoint.
+class Rebuild {
+ public:
+  // The new checkpoint goes to `files`, which must outlive this object.
+  Rebuild(StoredCheckpoint from, storage::Files* files)
+      : from_(std::move(from)),
+        meta_(from_.host.meta),
+        keyspace_(from_.file->meta().options),
+        checkpointer_(&keyspace_, files),
+        applier_(&keyspace_, &checkpointer_, nullptr, from_.host.clock) {}
+
+  Status Load(bool drop_unloadable_keys) {
+    std::vector<keyspace::UnloadableKey> dropped;
+    keyspace::CheckpointLoader loader(&keyspace_, from_.file.get());
+    if (drop_unloadable_keys) loader.DropUnloadable(&dropped);
+    KIWI_RETURN_IF_ERROR(loader.Load(/*threads=*/1));
+    for (const keyspace::UnloadableKey& key : dropped)
+      left_out_ += fmt::format("dropped {} index={}\n", key.ToString(), meta_.index);
+    return {};
+  }
+
+  // Applies all entries after the checkpoint, including uncommitted ones: another node may have acknowledged them.
+  Status Replay(const raft::LogReader& log) {
+    KIWI_RETURN_IF_ERROR(CheckLogContinues(log, meta_.index));
+    KIWI_RETURN_IF_ERROR(
+        ForEachEntry(log, meta_.index + 1, raft::kNoLimit, [this](const raft::Entry& entry) {
+          if (const auto position = raft::ReadVoid(entry)) Void(*position);
+          return ForEachCommand(entry, [](const auto& command) { return CheckKnown(command); });
+        }));
+    KIWI_RETURN_IF_ERROR(script::ReserveApplyInterpreter());
+    applier_.watch().Start();
+    return ForEachEntry(log, meta_.index + 1, raft::kNoLimit, [this](const raft::Entry& entry) {
+      meta_.index = entry.index;
+      meta_.term = entry.term;
+      if (entry.type != raft::EntryType::kNormal || entry.bytes().empty()) return Status();
+      return applier_.Apply(entry, {}, MayBlock::kYes);
+    });
+  }
+
+  // Writes the checkpoint, which records what was left out.
+  Status Save() {
+    if (!left_out_.empty()) RecordLeftOut();
+    applier_.BeginCheckpoint(meta_, MayBlock::kYes);
+    return applier_.RunCheckpoint({});
+  }
+
+  const std::string& left_out() const { return left_out_; }
+
+ private:
+  void Void(raft::RecordPosition position) {
+    applier_.Void(position);
+    if (position.index <= meta_.index)
+      PrintWarning("the checkpoint contains the voided record " + position.ToString());
+  }
+
+  void RecordLeftOut() {
+    const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::All(),
+                                    keyspace::LockMode::kExclusive);
+    const auto earlier = keyspace_.records().Find(kSalvageRecord);
+    keyspace_.records().Set(kSalvageRecord, (earlier ? *earlier : "") + left_out_);
+    keyspace_.checksum().Restart(meta_.index);  // The data no longer follow from the log.
+  }
+
+  const StoredCheckpoint from_;
+  raft::SnapshotMeta meta_;  // The last entry that the keyspace contains.
+  keyspace::Keyspace keyspace_;
+  keyspace::Checkpointer checkpointer_;
+  request::Applier applier_;
+  std::string left_out_;  // A line for each dropped key.
+};
+
+// Writes a checkpoint of the source to `files`, and returns the lines about what it has left out.
+Result<std::string> RebuildSource(const OfflineSource& source, bool drop_unloadable_keys,
+                                  storage::Files* files) {
+  std::unique_ptr<StoppedNode> node;
+  const raft::LogReader* log = nullptr;
+  if (source.IsDirectory()) {
+    KIWI_ASSIGN_OR_RETURN(node, StoppedNode::Open(source));
+    KIWI_RETURN_IF_ERROR(node->WarnOfLostWrites());
+    KIWI_ASSIGN_OR_RETURN(log, node->OpenLog());
+    if (const Status trusted = node->CheckTrusted(); !trusted.ok())
+      PrintWarning(std::string(trusted.message()));
+  }
+  const std::string path = node ? node->checkpoint_path() : source.path;
+  const storage::FileOwner owner = node ? node->owner() : storage::FileOwner();
+  KIWI_ASSIGN_OR_RETURN(StoredCheckpoint checkpoint, OpenCheckpoint(path, source.keys, owner));
+  if (node && checkpoint.host.meta.membership.voters.empty()) {
+    return Status(StatusCode::kNotFound,
+                  source.path + " holds no data: it waits for those of its cluster");
+  }
+  Rebuild rebuild(std::move(checkpoint), files);
+  KIWI_RETURN_IF_ERROR(rebuild.Load(drop_unloadable_keys).WithContext(path));
+  if (log != nullptr) KIWI_RETURN_IF_ERROR(rebuild.Replay(*log));
+  KIWI_RETURN_IF_ERROR(rebuild.Save());
+  return rebuild.left_out();
+}
+
+// Copies the bytes as they are stored, so that they stay encrypted.
+Status CopyCheckpoint(const storage::Files& files, storage::NewFile* to) {
+  KIWI_ASSIGN_OR_RETURN(const auto file, files.Open(keyspace::kCheckpointName));
+  std::string bytes(kCopyBytes, '\0');
+  for (uint64_t at = 0; at < file->stored().size(); at += bytes.size()) {
+    KIWI_ASSIGN_OR_RETURN(const size_t size, file->stored().Read(at, bytes.size(), bytes.data()));
+    KIWI_RETURN_IF_ERROR(to->Append({bytes.data(), size}));
+  }
+  return to->Commit();
+}
+
+}  // namespace
+
+Status Salvage(const OfflineSource& source, bool drop_unloadable_keys, const std::string& backup) {
+  KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<ScratchDir> scratch, ScratchDir::Create());
+  KIWI_ASSIGN_OR_RETURN(auto stored, storage::OpenFiles(scratch->path(), nullptr));
+  const auto files =
+      storage::WithEncryption(std::move(stored), source.keys, storage::kBackupBinding);
+  const std::string rebuilt = scratch->path() + "/" + keyspace::kCheckpointName;
+  KIWI_RETURN_IF_ERROR(
+      storage::NewFile(backup).Create());  // A wrong path fails before the long work.
+
+  KIWI_ASSIGN_OR_RETURN(std::string left_out,
+                        RebuildSource(source, drop_unloadable_keys, files.get()));
+  KIWI_ASSIGN_OR_RETURN(CheckpointReport report, InspectCheckpoint(rebuilt, source.keys));
+  if (!report.unloadable.empty() && drop_unloadable_keys) {
+    // The commands in the log have made these keys unloadable.
+    KIWI_ASSIGN_OR_RETURN(const std::string more,
+                          RebuildSource({.path = rebuilt, .log_dir = {}, .keys = source.keys},
+                                        /*drop_unloadable_keys=*/true, files.get()));
+    left_out += more;
+    KIWI_ASSIGN_OR_RETURN(report, InspectCheckpoint(rebuilt, source.keys));
+  }
+  KIWI_RETURN_IF_ERROR(report.Loads().WithContext("after the replay"));
+
+  storage::NewFile file(backup);
+  KIWI_RETURN_IF_ERROR(file.Create());
+  KIWI_RETURN_IF_ERROR(CopyCheckpoint(*files, &file));
+  Print(fmt::format("{}wrote {} index={} keys={}\n", left_out, backup, report.meta.index,
+                    report.keys),
+        {{"path", backup},
+         {"index", report.meta.index},
+         {"keys", report.keys},
+         {"dropped", left_out}});
+  if (!left_out.empty()) {
+    PrintWarning(
+        "later commands ran without these, and may have given other results than their clients "
+        "saw");
+  }
+  return {};
+}
+
+}  // namespace kiwi::ctl

@@ -1,0 +1,32 @@
+// `kiwi-ctl check`, `log` and `salvage`, which work on files and never change their source (docs/guides/salvage.md).
+#pragma once
+
+#include <string>
+
+#include "base/status.h"
+#include "ctl/offline/stored_data.h"
+
+namespace kiwi::ctl {
+
+// Reads all of a data directory, a backup or an archive. The error has a line for each fault.
+Status CheckData(const OfflineSource& source);
+
+struct LogFilter {
+  raft::LogIndex from = 0;
+  raft::LogIndex to = raft::kNoLimit;
+  std::string from_time;  // In UTC. Empty for no limit.
+  std::string to_time;
+  std::string match;    // Text in the arguments or in the script. Empty for all.
+  std::string command;  // Empty for all.
+  bool whole = false;   // Do not shorten long arguments.
+};
+
+// Prints a line for each command in the log of a data directory, or in an archive. It ends with an error if the
+// archive has a gap between `from` and `to`.
+Status ListLog(const OfflineSource& source, const LogFilter& filter);
+
+// Loads the checkpoint of `source`, applies its whole log, and writes the result to the new file `backup`, which
+// appears only if it loads. Needs as much memory as a server. Prints the keys that it drops.
+Status Salvage(const OfflineSource& source, bool drop_unloadable_keys, const std::string& backup);
+
+}  // namespace kiwi::ctl

@@ -1,0 +1,249 @@
+#include "ctl/recovery/membership.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <cstdlib>
+#include <nlohmann/json.hpp>
+#include <optional>
+#include <utility>
+
+#include "base/random.h"
+#include "config/ini_file.h"
+#include "ctl/output.h"
+#include "identity/admission.h"
+#include "storage/fs/filesystem.h"
+
+namespace kiwi::ctl {
+
+namespace {
+
+using identity::Surveyed;
+using identity::Ticket;
+
+constexpr std::string_view kRecordHeading = "kiwi founding record ";
+
+Status WriteRecord(const std::string& path, const Ticket& record) {
+  std::string text(kRecordHeading);
+  for (const char byte : Encode(record)) text += fmt::format("{:02x}", static_cast<uint8_t>(byte));
+  return storage::CreateFile(path, text + "\n");
+}
+
+Result<Ticket> ReadRecord(const std::string& path) {
+  KIWI_ASSIGN_OR_RETURN(const std::string text, config::ReadConfigFile(path));
+  std::string bytes;
+  for (size_t at = kRecordHeading.size(); at + 1 < text.size(); at += 2)
+    bytes += static_cast<char>(std::strtol(text.substr(at, 2).c_str(), nullptr, 16));
+  std::optional<Ticket> record = Decode<Ticket>(bytes);
+  if (record && text.starts_with(kRecordHeading)) return *std::move(record);
+  return Status(StatusCode::kCorruption, path + " is no founding record");
+}
+
+// Returns a member of a cluster, preferably one in service, or null if all nodes that answer are blank.
+const Surveyed* FindClusterMember(const std::vector<Surveyed>& nodes) {
+  const Surveyed* member = nullptr;
+  for (const Surveyed& node : nodes) {
+    if (!node.view || node.view->membership.cluster_id == 0) continue;
+    if (member == nullptr || !IsInService(*member->view)) member = &node;
+  }
+  return member;
+}
+
+// Returns ok if the nodes form a cluster that serves. Unless `all` is set, some members may be down.
+Status CheckFormed(const std::vector<Surveyed>& nodes, const Surveyed& member, bool all) {
+  const raft::Membership& group = member.view->membership;
+  Status status;
+  for (const Surveyed& node : nodes) {
+    const std::string at = node.address.ToString();
+    const bool knows = node.view && node.view->membership.cluster_id != 0;
+    if (knows && !identity::SameShard(node.view->membership, group)) {
+      return {StatusCode::kInvalidArgument,
+              fmt::format("{} and {} belong to different clusters or shards", at,
+                          member.address.ToString())};
+    }
+    const Address own = node.view ? identity::AddressOf(node.view->self) : node.address;
+    if (identity::FindMember(group, own) == nullptr && node.view && node.view->blank()) {
+      status = {StatusCode::kBusy, fmt::format("{} has a cluster, to which kiwi-ctl add can add {}",
+                                               member.address.ToString(), at)};
+    } else if ((all || &node == &member) && !(node.view && IsInService(*node.view))) {
+      status = {StatusCode::kBusy,
+                "the cluster exists, but " + at + " does not serve; see kiwi-ctl status"};
+    }
+  }
+  return status;
+}
+
+// Returns a record that no node accepts. It is saved for an existing cluster, to prevent a later founding.
+Ticket SpentRecord(const identity::NodeView& member) {
+  return {.membership = {.voters = {member.self.id},
+                         .cluster_id = member.membership.cluster_id,
+                         .generation = member.membership.generation,
+                         .last_id = member.self.id,
+                         .members = {member.self}},
+          .seats = {{.node = member.self.id, .address = identity::AddressOf(member.self)}}};
+}
+
+// Returns null if no member in this reply to RAFT.STATUS has the value in the field.
+const Value* FindListed(const Value& status, const char* field, const std::string& value) {
+  for (const Value& member : status["members"].items) {
+    if (member[field].text == value) return &member;
+  }
+  return nullptr;
+}
+
+bool Votes(const Value& member) { return member["role"].text != "learner"; }
+
+int64_t CountVoters(const Value& status) {
+  return std::ranges::count_if(status["members"].items, Votes);
+}
+
+std::string NameListed(const Value& member) {
+  return fmt::format("node {} ({}, {})", member["id"].text, member["role"].text,
+                     member["address"].text);
+}
+
+// Says how many more failures the cluster survives while `leaving` does not vote.
+std::string DescribeMargin(const Value& status, const Value& leaving) {
+  const auto stays_up = [&leaving](const Value& member) {
+    return &member != &leaving && Votes(member) && member["connected"].text == "yes";
+  };
+  const int64_t voters = CountVoters(status) - (Votes(leaving) ? 1 : 0);
+  const int64_t up = std::ranges::count_if(status["members"].items, stays_up);
+  return fmt::format("Voters without it: {}, of which {} are up, and {} more may fail.", voters, up,
+                     std::max<int64_t>(0, up - (voters / 2 + 1)));
+}
+
+// A learner that stays caught up this long is not about to be promoted. RAFT.STATUS does not say whether voters are limited.
+constexpr int64_t kStaysLearnerNs = 2'000'000'000;
+
+Status AwaitReplacement(ClusterClient* cluster, const std::string& id, int64_t voters_before,
+                        int64_t timeout_ms) {
+  int64_t unsettled_ns = SystemClock().MonotonicNs();
+  return RetryWhileBusy(timeout_ms, [&]() -> Status {
+    KIWI_ASSIGN_OR_RETURN(const Value status, cluster->Status(/*any=*/false));
+    const Value* const member = FindListed(status, "id", id);
+    if (member == nullptr) return {StatusCode::kNotFound, "node " + id + " was removed meanwhile"};
+    const int64_t now_ns = SystemClock().MonotonicNs();
+    const bool is_spare =
+        CountVoters(status) >= std::max(voters_before, status["replication_factor"].number()) &&
+        (*member)["connected"].text == "yes" && (*member)["state"].text == "replicate";
+    if (!is_spare) unsettled_ns = now_ns;
+    if (!Votes(*member) && now_ns - unsettled_ns < kStaysLearnerNs) {
+      return {StatusCode::kBusy,
+              fmt::format("the old disk of node {} is barred, and the new one does not "
+                          "vote yet; a blank node at its address takes the place by itself",
+                          id)};
+    }
+    Print(fmt::format("node {} is a {} at {}\n", id, (*member)["role"].text,
+                      (*member)["address"].text),
+          {{"member", JsonOfMap(*member)}});
+    return {};
+  });
+}
+
+}  // namespace
+
+Status CreateCluster(const RaftAccessOptions& options, const std::string& record_file,
+                     bool record_only) {
+  KIWI_ASSIGN_OR_RETURN(const RaftAccess access, OpenRaftAccess(options));
+  std::optional<Ticket> record;
+  if (!record_file.empty() && storage::Exists(record_file)) {
+    KIWI_ASSIGN_OR_RETURN(record, ReadRecord(record_file));
+  }
+  bool delivered = false;
+  return RetryWhileBusy(options.cluster.timeout_ms, [&]() -> Status {
+    const std::vector<Surveyed> nodes = identity::Survey(*access.nodes, access.addresses);
+    const Surveyed* const member = FindClusterMember(nodes);
+    if (!record) {
+      KIWI_ASSIGN_OR_RETURN(record, member != nullptr ? SpentRecord(*member->view)
+                                                      : identity::PlanFounding(nodes, 0, 1, [] {
+                                                          return EntropySeed();
+                                                        }));
+      if (!record_file.empty()) KIWI_RETURN_IF_ERROR(WriteRecord(record_file, *record));
+    }
+    if (record_only) return {};
+    if (member != nullptr) {
+      KIWI_RETURN_IF_ERROR(CheckFormed(nodes, *member, delivered));
+      const std::string id = std::to_string(member->view->membership.cluster_id);
+      Print(fmt::format("{} cluster {}\n", delivered ? "created" : "the nodes form", id),
+            {{"cluster_id", id}, {"created", delivered}});
+      return {};
+    }
+    Status status;
+    if (!delivered) {
+      KIWI_RETURN_IF_ERROR(identity::CheckUnspent(nodes, *record));
+      status = identity::Deliver(*access.nodes, nodes, *record);
+      delivered = status.ok();
+    }
+    // After an error, the record may have arrived, or another one may have come first.
+    return {StatusCode::kBusy,
+            delivered ? "the nodes have not restarted" : std::string(status.message())};
+  });
+}
+
+Status ReplaceMember(const ClusterClientOptions& options, const std::vector<std::string>& args,
+                     bool yes) {
+  KIWI_ASSIGN_OR_RETURN(const Value before,
+                        ClusterClient(options, &SystemClock()).Status(/*any=*/false));
+  const Value* const member = FindListed(before, "id", args.front());
+  if (member == nullptr)
+    return {StatusCode::kNotFound, NameShard(before) + " has no node " + args.front()};
+  KIWI_RETURN_IF_ERROR(
+      Confirm(fmt::format("This will bar the disk of {} in {}.\nThe node at {} moves its data to "
+                          "quarantine, and copies those of the leader.\n{}",
+                          NameListed(*member), NameShard(before),
+                          args.size() > 1 ? args[1] : (*member)["address"].text,
+                          DescribeMargin(before, *member)),
+              yes));
+
+  ClusterClientOptions known = options;
+  // --node may be the one that restarts.
+  if (const auto leader = ParseAddress(before["leader_address"].text); leader.ok())
+    known.nodes.push_back(*leader);
+  ClusterClient cluster(known, &SystemClock());
+  std::vector<std::string> command = {"RAFT.NODE", "REPLACE"};
+  command.insert(command.end(), args.begin(), args.end());
+  KIWI_ASSIGN_OR_RETURN(const Value reply, cluster.SendToLeader(command));
+  if (reply.error) return ErrorOf(reply);
+  return AwaitReplacement(&cluster, args.front(), CountVoters(before), options.timeout_ms);
+}
+
+Preview PreviewAdd(const Value& status, const std::vector<std::string>& args) {
+  const Value* const member = FindListed(status, "id", args[0]);
+  if (member == nullptr || (*member)["address"].text != args[1]) return {};
+  return {.done = NameListed(*member) + " is a member already"};
+}
+
+Preview PreviewJoin(const Value& status, const std::vector<std::string>& args) {
+  const auto is_other_member = [&status](const std::string& address) {
+    return address != status["raft_address"].text &&
+           FindListed(status, "address", address) != nullptr;
+  };
+  if (status["state"].text != "serving" || std::ranges::none_of(args, is_other_member)) return {};
+  return {.done = "node " + status["node_id"].text + " is a member of " + NameShard(status) +
+                  " already"};
+}
+
+Preview PreviewPromote(const Value& status, const std::vector<std::string>& args) {
+  const Value* const member = FindListed(status, "id", args[0]);
+  const bool forced = args.size() > 1;
+  if (!forced || member == nullptr || Votes(*member)) return {};
+  return {.loss = fmt::format("This will make {} a voter of {}.\nIf it is down or behind, the "
+                              "cluster may survive fewer failures.",
+                              NameListed(*member), NameShard(status))};
+}
+
+// The server accepts the id of a removed member, and refuses an unused one.
+Preview PreviewRemove(const Value& status, const std::vector<std::string>& args) {
+  const Value* const member = FindListed(status, "id", args[0]);
+  if (member == nullptr) return {};
+  return {.loss = fmt::format("This will permanently remove {} from {}.\n{}", NameListed(*member),
+                              NameShard(status), DescribeMargin(status, *member))};
+}
+
+std::string NameShard(const Value& status) {
+  const bool sharded = status["sharded"].text == "yes";
+  return (sharded ? "shard " + status["shard"].text + " of " : "") + NameCluster(status);
+}
+
+}  // namespace kiwi::ctl

@@ -1,0 +1,40 @@
+// Creates a cluster and changes its members. No command here loses an acknowledged write.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "base/status.h"
+#include "ctl/recovery/survey.h"
+
+namespace kiwi::ctl {
+
+// Founds a cluster of blank nodes, and waits until it serves. Succeeds if the nodes form a cluster already.
+//
+// With `record_file`, the founding record is first saved there, as one line of text. If the file exists, its record is
+// used and no new one is made, so nodes that have lost their disks cannot found a second cluster. With `record_only`,
+// the record is only saved: a job can store the file elsewhere, such as in a ConfigMap, and then call again.
+Status CreateCluster(const RaftAccessOptions& options, const std::string& record_file,
+                     bool record_only);
+
+// Asks for consent, sends RAFT.NODE REPLACE with `args`, and waits until the member has the data. Unless the cluster
+// has enough voters without it, the member must also vote.
+Status ReplaceMember(const ClusterClientOptions& options, const std::vector<std::string>& args,
+                     bool yes);
+
+// What a command would do. If both fields are empty, it is simply sent.
+struct Preview {
+  std::string done;  // Set if an earlier run has done the work.
+  std::string loss;  // Set if the command needs consent. Names the cluster.
+};
+
+// These take the subcommand's arguments, and the RAFT.STATUS of the node that will get the command.
+Preview PreviewAdd(const Value& status, const std::vector<std::string>& args);
+Preview PreviewJoin(const Value& status, const std::vector<std::string>& args);
+Preview PreviewPromote(const Value& status, const std::vector<std::string>& args);
+Preview PreviewRemove(const Value& status, const std::vector<std::string>& args);
+
+// Returns a name such as "shard 2 of cluster 17 at 10.0.0.1:6379", or that of the cluster if it has no shards.
+std::string NameShard(const Value& status);
+
+}  // namespace kiwi::ctl

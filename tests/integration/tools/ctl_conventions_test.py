@@ -1,0 +1,198 @@
+"""The conventions that all subcommands of kiwi-ctl share: help, flags, JSON, consent, repetition and health."""
+import functools
+import json
+import os
+import pty
+import re
+import shlex
+import subprocess
+
+import pytest
+
+from testing import paths
+from testing.ctl import ctl, ctl_command, refusal, succeeded
+from testing.ports import free_port
+from testing.resp import ok
+from testing.shards import raft_address, start_blank
+from testing.wait import wait_until
+
+# Arguments for each subcommand that needs some. A new subcommand fails the walk until it is listed here.
+ARGUMENTS = {
+    "add": "9 127.0.0.1:1", "join": "127.0.0.1:1", "address": "9 127.0.0.1:1", "promote": "9", "remove": "9",
+    "replace": "9", "unban": "1:0", "trace": "t1", "shard add": "127.0.0.1:1", "shard drain": "9", "shard remove": "9",
+    "shard spare add": "127.0.0.1:1", "shard spare remove": "127.0.0.1:1", "backup": "{dir}/backup",
+    "archive": "{dir}/archive --once", "restore": "{dir}/absent {dir}/restored --version", "key create": "{dir}/keys",
+    "key add": "{dir}/keys", "key retire": "{dir}/keys", "key list": "{dir}/keys", "check": "{dir}/backup",
+    "log": "{dir}/archive", "salvage": "{dir}/backup {dir}/salvaged", "import": "{dir}/absent", "completion": "bash",
+    "fault inject": "slow-disk 1", "cluster create": "--dir {dir}/local --ports 1,2 --nodes 3",
+}
+
+
+@functools.cache
+def subcommands(*parent):
+    """Returns the names of all subcommands without subcommands of their own, as tuples of words."""
+    listed = succeeded(ctl(*parent, "--help")).partition("\nSubcommands:\n")[2].partition("\n\n")[0]
+    names = re.findall(r"^  ([\w-]+)", listed, re.M)
+    return [leaf for name in names for leaf in subcommands(*parent, name)] or [parent]
+
+
+def result_of(done):
+    """Asserts that the output has only JSON objects, and returns the last."""
+    return [json.loads(line) for line in done.stdout.splitlines()][-1]
+
+
+def test_help_shows_one_subcommand_alone():
+    assert ("shard", "spare", "add") in subcommands()
+    assert succeeded(ctl("help")) == succeeded(ctl("--help"))
+    for words in subcommands():
+        text = succeeded(ctl(*words, "--help"))
+        assert re.findall(r"Usage: kiwi-ctl( [a-z -]*[a-z]) \[", text) == [" " + " ".join(words)], text
+        assert text == succeeded(ctl("help", *words))
+
+
+def test_every_subcommand_prints_json_and_takes_flags_in_any_place(start_node, tmp_path):
+    node = start_node({"fault.enabled": "yes"})
+    ok(node.command("SET", "key", "value"))
+    flags = ["--json", "--node", f"127.0.0.1:{node.port}", "--timeout", "5"]
+    results = {}
+    for words in subcommands():
+        name = " ".join(words)
+        arguments = ARGUMENTS.get(name, "").format(dir=tmp_path).split()
+        if name == "restore":  # The server gets the last words, and replaces kiwi-ctl.
+            assert result_of(ctl(*words, *flags, *arguments))["event"] == "starting"
+            continue
+        for line in ([*flags, *words, *arguments], [words[0], *flags, *words[1:], *arguments],
+                     [*words, *arguments, *flags]):
+            done = ctl(*line)
+            result = result_of(done)
+            assert (result["ok"], result["exit_code"]) == (done.returncode == 0, done.returncode), done
+            assert result["ok"] or "--help" not in result["error"], done
+            results.setdefault(name, result)
+    assert results["status"]["health"] == "healthy" and results["snapshot"]["reply"] == "OK"
+    assert results["backup"]["bytes"] == (tmp_path / "backup").stat().st_size
+    assert results["check"]["checkpoints"][0]["keys"] == results["salvage"]["keys"] == 1
+    assert results["key create"]["keys"][0]["role"] == "encrypts"
+    assert results["fault list"]["reply"][0]["kind"] == "slow-disk"
+    assert results["recover"]["recovered"] == [] and results["create"]["created"] is False
+
+
+def test_log_and_import_report_json(start_node, tmp_path):
+    source, target = start_node(), start_node()
+    succeeded(ctl("archive", tmp_path / "archive", "--once", node=source))
+    ok(source.command("SET", "key", "value"))
+    succeeded(ctl("archive", tmp_path / "archive", "--once", node=source))
+    lines = succeeded(ctl("log", tmp_path / "archive", "--command", "set", "--json")).splitlines()
+    assert json.loads(lines[0])["args"][1:] == ["key", "value"]
+    assert result_of(ctl("import", "--json", f"redis://127.0.0.1:{source.port}", node=target))["keys"] == 1
+
+
+def test_mistakes_and_the_version_are_json_too():
+    assert "unknown flag --frob" in result_of(ctl("status", "--frob", "--json"))["error"]
+    version = subprocess.check_output([paths.kiwi_server(), "--version"], text=True).split()[1]
+    assert succeeded(ctl("--version")).split()[:2] == ["kiwi-ctl", version]
+    assert result_of(ctl("--version", "--json"))["version"] == version
+
+
+def test_a_flag_may_precede_its_subcommand(node, tmp_path):
+    succeeded(ctl("--local", "status", node=node))
+    succeeded(ctl("--poll-ms", 5, "--once", "archive", tmp_path / "status", node=node))
+
+
+def test_flags_come_from_the_environment_unless_given(node):
+    env = {"KIWI_CTL_NODE": f"127.0.0.1:{free_port()},127.0.0.1:{node.port}", "KIWI_CTL_JSON": "true"}
+    assert result_of(ctl("status", env=env))["health"] == "healthy"
+    env = {"KIWI_CTL_NODE": f"127.0.0.1:{free_port()}", "KIWI_CTL_TIMEOUT": "1", "KIWI_CTL_JSON": "1"}
+    assert result_of(ctl("status", env=env))["health"] == "down"
+    assert result_of(ctl("status", env=env, node=node))["health"] == "healthy"
+
+
+@pytest.mark.parametrize("line, expected", [
+    ("sta", ["status"]), ("--node x shard spare ''", ["add", "remove", "list"]), ("shard remove --d", ["--dry-run"]),
+    ("backup --j", ["--json"]), ("backup ''", []),
+])
+def test_bash_completes_subcommands_and_flags(line, expected):
+    script = (f'{succeeded(ctl("completion", "bash"))}\nCOMP_WORDS=(kiwi-ctl {line})\n'
+              'COMP_CWORD=$((${#COMP_WORDS[@]} - 1)); _kiwi_ctl; echo "${COMPREPLY[@]}"')
+    assert subprocess.check_output(["bash", "-c", script], text=True).split() == expected
+
+
+def answer(text, *words, node):
+    """Runs kiwi-ctl at a terminal, where the operator types `text`."""
+    keyboard, terminal = pty.openpty()
+    try:
+        os.write(keyboard, text + b"\n")
+        return subprocess.run(ctl_command(*words, node=node), stdin=terminal, capture_output=True, text=True,
+                              timeout=60, check=False)
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
+
+
+def test_destructive_steps_name_the_cluster_and_need_consent(start_cluster):
+    cluster = start_cluster()
+    leader = cluster.wait_serving()
+    victim = cluster.followers()[0]
+    succeeded(ctl("add", 9, f"127.0.0.1:{free_port()}", node=leader))
+    members = leader.members()
+    for words in (["remove", victim.id], ["replace", victim.id], ["promote", 9, "force"], ["load-users"],
+                  ["recover", "--void", "1:0"]):
+        message = refusal(ctl(*words, node=leader, env={"KIWI_CTL_YES": "1"}))
+        assert f"cluster {leader.status()['cluster_id']} at 127.0.0.1:{leader.port}" in message and "--yes" in message
+        assert "Type yes" in refusal(answer(b"no", *words, node=leader))
+    assert leader.members() == members
+
+    removed = answer(b"yes", "remove", victim.id, node=leader)
+    assert removed.returncode == 0 and "0 more may fail" in removed.stderr, removed
+    assert victim.id not in leader.members()
+
+
+def test_changes_of_members_can_be_repeated(start_cluster):
+    cluster = start_cluster()
+    leader = cluster.wait_serving()
+    new = cluster.new_node(4)
+    start_blank([new])
+    succeeded(ctl("join", raft_address(leader), node=new))
+    wait_until("node 4 serves", lambda: new.ask("SET", "a", 1) == "OK")
+    assert "already" in succeeded(ctl("join", raft_address(leader), node=new))
+    for words in (["add", 9, f"127.0.0.1:{free_port()}"], ["remove", 9, "--yes"]):
+        succeeded(ctl(*words, node=leader))
+        succeeded(ctl(*words, node=leader))
+    assert "no node 10" in refusal(ctl("remove", 10, "--yes", node=leader))
+
+
+def test_replace_waits_for_no_vote_of_a_spare(start_cluster):
+    cluster = start_cluster({"raft.replication-factor": 3})
+    leader = cluster.wait_serving()
+    spare = cluster.new_node(4)
+    start_blank([spare])
+    succeeded(ctl("join", raft_address(leader), node=spare))
+    wait_until("node 4 serves", lambda: spare.ask("SET", "a", 1) == "OK")
+    assert "node 4 is a learner" in succeeded(ctl("replace", 4, "--yes", "--timeout", 15, node=leader))
+
+
+def test_advice_keeps_the_flags_that_reach_the_cluster(start_node, tmp_path):
+    keys = tmp_path / "keys"
+    succeeded(ctl("key", "create", keys))
+    node = start_node({"storage.encryption-key-file": keys}, tls=True)
+    succeeded(ctl("key", "add", keys))
+    advice = re.search(r"run kiwi-ctl (.*)", refusal(ctl("key", "retire", keys, node=node)))[1]
+    succeeded(ctl(*shlex.split(advice), "--timeout", 5))
+    succeeded(ctl("key", "retire", keys, node=node))
+
+
+def test_status_tells_healthy_degraded_and_down_apart(start_cluster):
+    cluster = start_cluster()
+    leader = cluster.wait_serving()
+    first, second = cluster.followers()
+
+    def await_health(health, code):
+        def shown():
+            done = ctl("status", "--timeout", 1, node=leader)
+            return done.returncode == code and f"the cluster is {health}" in done.stdout and [done]
+        return wait_until(f"the cluster is {health}", shown, pause=0.1)[0]
+    assert await_health("healthy", 0).stdout.count("connected") == 3
+    first.kill()
+    degraded = await_health("degraded", 3)
+    assert f"node {first.id} is down" in degraded.stderr and re.search(rf"^{first.id} .* down ", degraded.stdout, re.M)
+    second.kill()
+    await_health("down", 1)
