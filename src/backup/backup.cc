@@ -77,7 +77,8 @@ Status StageClone(const request::EngineOptions& options, const RestoreSource& so
   if (pending || !datadir::IsBlank(request::PlaceOf(options))) {
     return {StatusCode::kInvalidArgument,
             "a backup can only be restored into an empty data directory, and " + options.dir +
-                " is not empty; kiwi-ctl recover restores a cluster that runs"};
+                " is not empty. If an earlier restore has filled it, start kiwi-server --dir " +
+                options.dir + "; kiwi-ctl recover restores a cluster that runs"};
   }
   KIWI_RETURN_IF_ERROR(staged.Remove());
   KIWI_RETURN_IF_ERROR(storage::CreateDirectories(staged.workplace()));

@@ -48,6 +48,7 @@ std::optional<size_t> OptionMeantBy(const std::string& name) {
   constexpr size_t kLettersMin = 4;  // A shorter word is close to anything short.
   std::string words = name.substr(kVariablePrefix.size());
   if (words.size() < kLettersMin || IsServiceDetail(name)) return std::nullopt;
+  if (words.starts_with("CTL_")) return std::nullopt;  // A flag of kiwi-ctl.
   std::ranges::replace(words, '_', '-');
   // A flag may name the section of one of Redis's options, but a variable may not.
   if (const size_t dash = words.find('-'); dash != std::string::npos) {

@@ -73,7 +73,7 @@ Status CheckFormed(const std::vector<Surveyed>& nodes, const Surveyed& member, b
   return status;
 }
 
-// Returns a record that no node accepts. It is saved for an existing cluster, to prevent a later founding.
+// Returns a record that no node accepts. Saving it for an existing cluster prevents a later founding.
 Ticket SpentRecord(const identity::NodeView& member) {
   return {.membership = {.voters = {member.self.id},
                          .cluster_id = member.membership.cluster_id,

@@ -22,7 +22,7 @@ Status CreateCluster(const RaftAccessOptions& options, const std::string& record
 Status ReplaceMember(const ClusterClientOptions& options, const std::vector<std::string>& args,
                      bool yes);
 
-// What a command would do. If both fields are empty, it is simply sent.
+// The expected effect of a command. If both fields are empty, the command is sent without asking.
 struct Preview {
   std::string done;  // Set if an earlier run has done the work.
   std::string loss;  // Set if the command needs consent. Names the cluster.

@@ -497,21 +497,24 @@ def test_repeated_restore_leaves_a_younger_shard_alone(start_shards, tmp_path):
 
 
 def test_advice_brings_back_a_shard_that_is_younger_than_the_backup(start_shards, tmp_path):
-    shards = start_shards(shards=1)
-    first = shards.leader(0)
-    succeeded(ctl("backup", tmp_path / "old", "--local", node=first))
-    second = shards.add_shard().servers[0]
-    shards.migrate(0, 1, 0, 99)
-    second.kill()
-    await_state(restart(first), "blank")
-    recover([first], "--from", tmp_path / "old")
+    shards = start_shards()
+    one, two = shards.servers
+    succeeded(ctl("backup", tmp_path / "old", node=one))
+    three = shards.add_shard().servers[0]
+    shards.migrate(0, 2, 0, 99)
+    for server in (three, one, two):
+        server.kill()
+    for server in (one, two):
+        await_state(restart(server), "blank")
+    recover([one, two], "--from", tmp_path / "old")
 
-    await_state(second.start(wait=False), "behind")
-    plan = try_recover([second, first], "--shard", 2).stdout
+    await_state(three.start(wait=False), "behind")
+    plan = try_recover([three, one], "--shard", 3).stdout
     assert "a recovery of another shard has taken over" in plan and "because these disks" not in plan
-    try_recover([second, first], "--timeout", 1, "--shard", 2, "--yes")
-    wait_until("the shard advises shard add", lambda: "kiwi-ctl shard add" in second.status()["write_fault"])
-    assert "Shard 2 is in service" in succeeded(ctl("shard", "add", "--no-rebalance", raft_address(second), node=first))
+    assert try_recover([three, one], "--timeout", 1, "--shard", 3, "--yes").returncode == 2
+    wait_until("the shard advises shard add", lambda: "kiwi-ctl shard add" in three.status()["write_fault"], 20)
+    assert "Shard 3 is in service" in succeeded(ctl("shard", "add", "--no-rebalance", raft_address(three), node=one))
+    three.wait_ready()
 
 
 def test_plan_of_a_restore_names_the_slots_that_it_leaves(start_shards, tmp_path):

@@ -88,7 +88,7 @@ TEST_F(Variables, OfOtherProgramsAreIgnored) {
   Export("KIWI_METRICS_PORT", "tcp://10.0.0.2:9121");
   for (const char* name : {"KIWI_SERVICE_HOST", "KIWI_SERVICE_PORT", "KIWI_PORT_6379_TCP_PORT",
                            "KIWI_NAME", "KIWI_ENV_KIWI_PORT", "KIWI_IMPORT_AUTH", "KIWI_CTL",
-                           "KIWI_ARGS", "KIWI_KEY_FILE", "KIWI_"}) {
+                           "KIWI_ARGS", "KIWI_KEY_FILE", "KIWI_CTL_TIMEOUT", "KIWI_"}) {
     Export(name, "1");
   }
   const Environment environment = ReadEnvironment();
