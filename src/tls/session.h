@@ -49,7 +49,8 @@ class Session {
   Session& operator=(const Session&) = delete;
 
   // Continues the handshake as far as the socket allows, and reads no byte beyond its end. Returns
-  // kNetwork with the reason if it fails. The methods below need a finished handshake.
+  // kNetwork if the connection fails, and kInvalidArgument if TLS itself does, as for a refused
+  // certificate. The methods below need a finished handshake.
   Result<Progress> Handshake();
 
   // Works like recv, whose `flags` may be MSG_DONTWAIT. Returns 0 at the end of the input, after which
