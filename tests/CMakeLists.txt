@@ -41,8 +41,15 @@ foreach(folder IN LISTS folders)
   endif()
 endforeach()
 
-# The ACL tests send commands through the harness of the command tests.
-target_sources(unit_acl PRIVATE unit/commands/harness.cc)
+# The folders that have commands test them through the harness of unit/commands.
+add_library(kiwi_command_harness STATIC unit/commands/harness.cc)
+target_link_libraries(kiwi_command_harness PUBLIC kiwi_commands kiwi_testing)
+target_precompile_headers(kiwi_command_harness REUSE_FROM kiwi_test_main)
+foreach(folder acl connection membership pubsub request server sharding)
+  target_link_libraries(unit_${folder} PRIVATE kiwi_command_harness)
+endforeach()
+# The snapshot tests run an engine and restore backups.
+target_link_libraries(unit_datadir PRIVATE kiwi_backup)
 
 add_subdirectory(chaos)
 add_subdirectory(fuzz)

@@ -1,5 +1,5 @@
-// ACL: the users and what they may do. The rules are in acl/rules.h, what follows from them in
-// acl/permissions.h. Users change through the log (acl/users.h); the log of refusals is this node's own.
+// The ACL command. acl/rules.h parses the rules, and acl/permissions.h evaluates them. Users change through
+// the Raft log (acl/users.h), whereas ACL LOG is local to each node.
 #include <openssl/rand.h>
 #include <spdlog/fmt/fmt.h>
 
@@ -76,8 +76,8 @@ void GetUser(Context& ctx) {
   }
 }
 
-// Answers what the write answers, once all is applied here. A connection whose own user is gone by then
-// is closed behind the reply. Returns true if the write has succeeded.
+// Executes `write` and passes its reply on. Closes the connection after the reply if its own user was
+// deleted. Returns true if the write has succeeded.
 bool ChangeUsers(Context& ctx, const std::vector<std::string>& write) {
   acl::AclUsers& users = *ctx.server->users;
   const acl::AclUsers::Spared spared(&users, ctx.session->id());
@@ -92,8 +92,7 @@ bool ChangeUsers(Context& ctx, const std::vector<std::string>& write) {
   return !reply.starts_with('-');
 }
 
-// Tries the rules here first: the log gets none that is wrong, and no password.
-// Each rule is compared with all that the user has, on every node, so the work is their product.
+// Every node compares each new rule with all of the user's rules, so the work is quadratic.
 bool AreTooManyRules(const std::vector<std::string>& rules, const acl::AclUserRules& user) {
   constexpr uint64_t kComparedBytesMax = 10'000'000'000;
   uint64_t words = 0;
@@ -107,6 +106,7 @@ bool AreTooManyRules(const std::vector<std::string>& rules, const acl::AclUserRu
   return words * (bytes + words * kElementGrowth) > kComparedBytesMax;
 }
 
+// Validates the rules locally first, so that the log gets no invalid rule and no plain password.
 void SetUser(Context& ctx) {
   const std::string_view name = ctx.args[2];
   if (acl::HasBlanks(name)) {
@@ -254,7 +254,7 @@ void GenPass(Context& ctx) {
   ctx.reply.Bulk(password);
 }
 
-// --- the log of refusals ---
+// --- ACL LOG ---
 
 std::string_view ContextName(acl::AclContext context) {
   switch (context) {

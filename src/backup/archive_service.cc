@@ -21,7 +21,7 @@ namespace {
 constexpr datadir::SmallFileFormat kBackupMarkFormat = {.name = "backup mark", .magic = "KIWI-BAK"};
 constexpr char kBackupMarkName[] = "/backup-mark";
 constexpr uint64_t kFrameBytes = 4 << 20;  // A single entry may be larger.
-// An older position in the file only keeps more entries after a restart.
+// The stored position may lag, because that only retains more entries after a restart.
 constexpr int64_t kStoreIntervalNs = 10'000'000'000;
 
 struct BackupMark {

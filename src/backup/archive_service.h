@@ -1,4 +1,4 @@
-// Serves committed entries to `kiwi-ctl archive`, and remembers how far it has come and when this node last served a
+// Serves committed entries to `kiwi-ctl archive`, and remembers the archiver's position and when this node last served a
 // backup. The file `backup-mark` keeps both across restarts, so that a dead archiver stays visible.
 #pragma once
 
@@ -13,19 +13,19 @@
 
 namespace kiwi::backup {
 
-// Holds the next committed entries for an archiver.
+// The next committed entries for an archiver.
 struct ArchivePiece {
   uint64_t commit_index = 0;
   bool leads = false;
   bool compacted = false;  // This node no longer has the next entry.
-  std::string stamp;       // It names the node's build, feature level and key.
-  std::string frame;       // See backup/frame.h. It is empty if there is nothing to send.
+  std::string stamp;       // The node's build, feature level and key.
+  std::string frame;       // See backup/frame.h. Empty if there is nothing to send.
 };
 
 // The class is thread-safe. Only the two getters may run on a thread that must not wait for the disk.
 class ArchiveService {
  public:
-  // Both must outlive the service. Create it before the node starts, so that no compaction comes first.
+  // The arguments must outlive the service. Create it before the node starts and can compact its log.
   ArchiveService(request::Engine* engine, Clock* clock);
 
   // Fetch and Mark record that the archive reaches `index`, so that compaction keeps the later entries for a while. Fetch
@@ -56,7 +56,7 @@ class ArchiveService {
   Clock* const clock_;
   std::atomic<int64_t> last_backup_unix_s_{0};
 
-  Mutex mu_;  // It serialises the changes, and is held while the file is written.
+  Mutex mu_;  // Serializes changes. Held while the file is written.
   raft::LogIndex stored_index_ KIWI_GUARDED_BY(mu_) = 0;
   std::optional<int64_t> stored_ns_ KIWI_GUARDED_BY(mu_);
 };

@@ -101,7 +101,7 @@ Status BackupFetches::Begin(uint64_t client_id) {
       return {StatusCode::kBusy,
               std::to_string(kFetchesMax) + " clients are already fetching backups"};
     }
-    fetches_[client_id] = {};  // its place while the checkpoint is written
+    fetches_[client_id] = {};  // Reserves a place while the checkpoint is written.
   }
   Result<std::unique_ptr<raft::SnapshotReader>> reader = Open();
   MutexLock lock(mu_);

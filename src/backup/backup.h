@@ -23,17 +23,17 @@ namespace kiwi::backup {
 
 struct BackupInfo {
   std::string path;
-  raft::LogIndex index = 0;  // the last entry that it covers
+  raft::LogIndex index = 0;  // The last entry that the backup covers.
   raft::Term term = 0;
   uint64_t bytes = 0;
 };
 
-// Where a backup of this name goes. kInvalidArgument: it is not the name of a file alone, so that
-// clients choose no other place.
+// Returns the path of the backup `name` in `folder`. Returns kInvalidArgument unless `name` is a plain file name, so
+// that clients cannot write elsewhere.
 Result<std::string> BackupPath(const std::string& folder, const std::string& name);
 
-// Writes the last durable checkpoint into a new file; durable at return. Nothing is left under the
-// path unless it is whole. kInvalidArgument: there is a file already.
+// Writes the last durable checkpoint into a new file, and syncs it. A failure leaves no partial file at `path`.
+// Returns kInvalidArgument if the file exists.
 Result<BackupInfo> WriteBackup(datadir::SnapshotKeeper& snapshots, const std::string& path);
 
 // Stages a backup or an archive in a blank data directory, as the data of a new cluster. `users` may be null, and
@@ -42,7 +42,7 @@ Result<BackupInfo> WriteBackup(datadir::SnapshotKeeper& snapshots, const std::st
 Status StageClone(const request::EngineOptions& options, const RestoreSource& source,
                   const acl::AclUserTable* users, Clock* clock);
 
-// Holds one piece of a backup that a client fetches. An empty piece marks the end.
+// One piece of a backup that a client fetches. An empty piece marks the end.
 struct BackupPiece {
   uint64_t index = 0;  // The backup covers the log up to this entry.
   uint64_t term = 0;
@@ -55,16 +55,16 @@ class BackupFetches {
   static constexpr size_t kFetchesMax = 8;
   static constexpr int64_t kIdleMs = 60'000;
 
-  // Both outlive it.
+  // The arguments must outlive this object.
   BackupFetches(request::Engine* engine, Clock* clock) : engine_(engine), clock_(clock) {}
 
-  // The piece at this position of the client's backup. 0 begins one, which holds at least what was
-  // applied before the call; an empty piece ends it. kInvalidArgument: the client fetches none, or
-  // there is no piece at this position. kBusy: too many clients fetch one.
+  // Returns the piece at `position` of the client's backup. Position 0 starts a new backup, which contains every write
+  // applied before the call. Returns kInvalidArgument if the client has no backup or the position is wrong, and kBusy
+  // if too many clients are fetching.
   Result<BackupPiece> Read(uint64_t client_id, uint64_t position) KIWI_EXCLUDES(mu_);
-  // The client's connection is closed.
+  // Ends the client's backup. Call it when the connection closes.
   void Drop(uint64_t client_id) KIWI_EXCLUDES(mu_);
-  // A backup keeps the disk space of its moment: one whose client has stopped asking is given up.
+  // Ends the backups of clients that have stopped fetching, because each one pins the disk space of a checkpoint.
   void DropIdle() KIWI_EXCLUDES(mu_);
 
  private:
@@ -80,8 +80,8 @@ class BackupFetches {
   request::Engine* const engine_;
   Clock* const clock_;
   Mutex mu_;
-  std::map<uint64_t, Fetch> fetches_ KIWI_GUARDED_BY(mu_);  // by client
-  keyspace::Reaper reaper_;  // closing one may have to wait for the disk
+  std::map<uint64_t, Fetch> fetches_ KIWI_GUARDED_BY(mu_);  // By client id.
+  keyspace::Reaper reaper_;  // Closes readers, which may wait for the disk.
 };
 
 // The services of this folder that a server runs. Create them before the node starts.

@@ -71,7 +71,7 @@ void BgSave(Context& ctx) {
   ctx.reply.Simple("Background saving started");
 }
 
-// A checkpoint is what bounds the log here, as the rewritten file does in Redis.
+// A checkpoint bounds Kiwi's log, as a rewrite bounds Redis's append-only file.
 void BgRewriteAof(Context& ctx) {
   const Status status = StartCheckpoint(ctx);
   if (status.code() == StatusCode::kBusy) {
@@ -232,7 +232,7 @@ constexpr CommandSpec kRaftBackupCommands[] = {
           "Reads this node's encryption keys again, and rewrites its data under the first one. "
           "Answers once the data need no other key."}),
     Spec("raft.snapshot", Snapshot, 1, kWithData, kNoKeys,
-         {"", "7.0.0", "O(N) where N is the number of keys changed since the last one",
+         {"", "7.0.0", kCheckpointCost,
           "Writes a checkpoint, behind which the log is compacted; answers once it is durable."}),
 };
 

@@ -18,14 +18,14 @@ namespace kiwi::backup {
 
 using Keys = std::shared_ptr<const storage::Keyring>;
 
-// A generation whose disks were all rolled back uses indexes and terms again. The fingerprint tells such entries
-// apart. It is the entry's time, and reveals no data.
+// Returns the entry's time, which reveals no data. It tells entries with the same index and term apart, which a
+// generation can produce after all its disks were rolled back.
 uint64_t Fingerprint(const raft::Entry& entry);
 inline constexpr uint64_t kUnknownFingerprint = 0;
 
 struct FrameHead {
   uint64_t generation = 0;
-  raft::LogIndex previous_index = 0;  // The frame begins behind this entry.
+  raft::LogIndex previous_index = 0;  // The frame begins after this entry.
   raft::Term previous_term = 0;
   uint64_t previous_fingerprint = kUnknownFingerprint;  // The node may have compacted that entry.
   raft::LogIndex last_index = 0;
@@ -42,7 +42,7 @@ struct FrameHead {
 
 struct Frame {
   FrameHead head;
-  std::string_view body;  // It points into the parsed bytes, and may be encrypted.
+  std::string_view body;  // Points into the parsed bytes, and may be encrypted.
 };
 
 // `entries` must be consecutive, and not empty.

@@ -13,8 +13,8 @@ namespace kiwi::backup {
 
 // Describes a node's encryption keys by their ids.
 struct KeyReport {
-  std::string key;       // The node's data need only this key.
-  std::string unneeded;  // The key source also has these, separated by commas.
+  std::string key;       // The only key that the node's data need.
+  std::string unneeded;  // The other keys of the key source, separated by commas.
 };
 
 // Moves all of a node's data to the first key of its key source. The class is thread-safe.

@@ -16,8 +16,8 @@ namespace kiwi::backup {
 struct Backup {
   raft::LogIndex index = 0;  // The backup covers the log up to this entry.
   raft::Term term = 0;
-  int64_t unix_ms = 0;  // The archiver's clock showed this time when the backup began.
-  std::string stamp;    // It names the node's build, feature level and key.
+  int64_t unix_ms = 0;  // When the backup began, by the archiver's clock.
+  std::string stamp;    // The node's build, feature level and key.
 
   std::string FileName() const;
   static auto Fields(auto& b) { return std::tie(b.index, b.term, b.unix_ms, b.stamp); }
@@ -34,7 +34,7 @@ struct LogFile {
   bool operator==(const LogFile&) const = default;
 };
 
-// Names entries that the nodes compacted before the archiver had stored them.
+// A range of entries that the nodes compacted before the archiver had stored them.
 struct Gap {
   raft::LogIndex first = 0;
   raft::LogIndex last = 0;
@@ -43,19 +43,19 @@ struct Gap {
 };
 
 struct Manifest {
-  // The group whose history this is. All three are 0 in a new archive.
+  // The archived cluster. All three are 0 in a new archive.
   uint64_t cluster_id = 0;
   uint32_t shard = 0;
   uint64_t generation = 0;
-  raft::LogIndex last_index = 0;  // The archiver continues behind this entry.
-  raft::Term last_term = 0;       // It is 0 if the archive does not hold that entry.
-  uint64_t last_fingerprint = 0;  // It is valid if last_term is. See frame.h.
-  std::vector<Backup> backups;    // Both lists begin with the oldest file.
+  raft::LogIndex last_index = 0;  // The archiver continues after this entry.
+  raft::Term last_term = 0;       // 0 if the archive does not hold that entry.
+  uint64_t last_fingerprint = 0;  // Valid unless last_term is 0. See frame.h.
+  std::vector<Backup> backups;    // Oldest first, like the log files.
   std::vector<LogFile> logs;
 
-  // Returns the gaps behind the oldest backup.
+  // Returns the gaps after the oldest backup.
   std::vector<Gap> Gaps() const;
-  // Returns true if the newest backup and the entries behind it reach last_index.
+  // Returns true if the newest backup and the entries after it reach last_index.
   bool Restorable() const;
   // Returns true if the log files ascend without overlapping, and end by last_index.
   bool Valid() const;

@@ -25,7 +25,7 @@ class Reader {
   std::string PathOf(const Backup& backup) const { return dir_ + "/" + backup.FileName(); }
   // Reads the first block of the backup, and checks that it is the one that the manifest lists.
   Result<datadir::CheckpointHost> ReadHost(const Backup& backup) const;
-  // Visits the stored entries from `first` to `last` until `visit` returns an error. It passes over gaps.
+  // Visits the stored entries from `first` to `last` until `visit` returns an error. It skips gaps.
   Status ForEachEntry(raft::LogIndex first, raft::LogIndex last,
                       FunctionRef<Status(const raft::Entry&)> visit) const;
 
@@ -42,13 +42,13 @@ class Reader {
 // Returns consecutive entries, and checks their cluster, indexes and terms.
 class EntryCursor {
  public:
-  // The cursor begins behind entry `index`, whose `term` is 0 if it is unknown. `archive` must outlive the cursor.
+  // The cursor begins after entry `index`, whose `term` is 0 if it is unknown. `archive` must outlive the cursor.
   EntryCursor(const Reader* archive, raft::LogIndex index, raft::Term term)
       : archive_(archive), index_(index), term_(term) {}
 
   // Returns the index of the last returned entry.
   raft::LogIndex index() const { return index_; }
-  // Returns kNotFound behind the end of the archive. After any error the cursor may only be destroyed.
+  // Returns kNotFound at the end of the archive. After any error the cursor may only be destroyed.
   Result<raft::Entry> Next();
 
  private:
@@ -63,7 +63,7 @@ class EntryCursor {
   LogFile log_;
   std::unique_ptr<storage::FileReader> file_;
   uint64_t offset_ = 0;
-  std::vector<raft::Entry> entries_;  // These come from the last frame.
+  std::vector<raft::Entry> entries_;  // From the last frame.
   size_t next_ = 0;
 };
 

@@ -33,7 +33,7 @@ Result<std::unique_ptr<storage::Files>> OpenBackupFiles(const std::string& folde
 
 struct Commands {
   raft::Envelope envelope;
-  std::string_view records;  // They point into the entry.
+  std::string_view records;  // Points into the entry.
 };
 
 // Returns nothing for a membership change or an empty entry.
@@ -56,7 +56,7 @@ std::vector<raft::RecordPosition> FindVoided(const Reader& archive, raft::LogInd
   return voided;
 }
 
-// An operator may void a record that the node which served a backup had finished.
+// Refuses a backup that contains the effects of a record that an operator has voided later.
 Status CheckNotSpoiled(const Reader& archive, const Backup& backup) {
   for (const raft::RecordPosition position : FindVoided(archive, backup.index)) {
     if (position.index > backup.index) continue;
@@ -154,7 +154,7 @@ class Replayer {
 
   const Target& target_;
   const uint64_t feature_level_;
-  // The newest backup may be ahead of the stored entries. They must not pass for it if it is unusable.
+  // The newest backup may be ahead of the stored entries. If it is unusable, a replay that ends earlier must fail.
   const raft::LogIndex end_min_;
   keyspace::Keyspace& keyspace_;
   datadir::CheckpointHost& host_;

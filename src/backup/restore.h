@@ -21,7 +21,7 @@ struct RestoreSource {
   bool keep_ttl = false;  // The time since the restored point does not count against times to live.
 };
 
-// An Image holds restored data in memory. One thread uses it, and takes no stripe locks.
+// Holds restored data in memory. One thread uses it, and takes no stripe locks.
 class Image {
  public:
   // Reads and verifies the whole source. It fails if a file is damaged, a key is missing, or the data need more than
@@ -41,9 +41,9 @@ class Image {
 
   // Deletes all keys of the slots for which `drops` returns true.
   void DropSlots(FunctionRef<bool(uint16_t slot)> drops);
-  // Removes all that only a shard has, except keys.
+  // Removes the shard's state, but no keys.
   void ForgetShard();
-  // Makes the data of a shard those of a cluster without shards, which has the keys that the shard owned.
+  // Converts a shard's data into an unsharded cluster with the keys that the shard owned.
   void MakeClone();
   // Writes a backup under the current key, durably. It replaces the file at `path`.
   Status Save(const std::string& path, const Keys& keys);

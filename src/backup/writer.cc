@@ -51,7 +51,7 @@ Status Writer::Follow(const raft::Membership& group) {
     log_.reset();
     std::string to = fmt::format("{}/{}{}", dir_, kEarlierPrefix,
                                  identity::GenerationNumber(manifest_.generation));
-    // Two recoveries that knew nothing of each other have the same number.
+    // Two independent recoveries can produce the same generation number.
     if (const auto taken = ReadManifest(to);
         taken.ok() && taken->generation != manifest_.generation)
       to += "-" + std::to_string(manifest_.generation);

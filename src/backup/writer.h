@@ -21,17 +21,17 @@ class Writer {
 
   const Manifest& manifest() const { return manifest_; }
 
-  // Makes this the archive of the group, unless it is. The files of an earlier generation move to a subfolder; the next
+  // Binds the archive to `group`, if it is not bound yet. The files of an earlier generation move to a subfolder; the next
   // call completes a move that a crash has interrupted. Returns kConfig for another cluster or shard, and kBusy for a
   // generation that has ended.
   Status Follow(const raft::Membership& group);
-  // Lets the next frame begin behind `index`. Call this for a new archive, and to leave a gap.
+  // Lets the next frame begin after `index`. Call this for a new archive, and to leave a gap.
   // A power cut may still take that entry from the cluster, so only the next frame or backup stores it.
   void ContinueAt(raft::LogIndex index);
   // Stores a result of EncodeFrame. Returns kConfig unless it continues the history of the archive.
   Status Append(std::string_view bytes);
 
-  // The caller puts a durable backup here, and then calls AddBackup.
+  // Returns the path at which the caller must store a durable backup before it calls AddBackup.
   std::string NewBackupPath() const;
   Status AddBackup(const Backup& backup);
   // Removes the files that no restore to `unix_ms` or a later time needs.

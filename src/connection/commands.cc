@@ -1,5 +1,4 @@
-// The connection itself: who it is, which database and protocol it uses, and its end.
-#include <array>
+// The commands that set up and end a connection: AUTH, HELLO, SELECT, RESET, QUIT, PING and ECHO.
 #include <string>
 
 #include "acl/audit_log.h"
@@ -19,7 +18,7 @@ namespace kiwi::commands {
 namespace {
 
 void Ping(Context& ctx) {
-  // A script is no subscriber, and may have no session.
+  // A script never counts as a subscriber, and may have no session.
   const bool subscribed =
       ctx.script == nullptr && !ctx.reply.resp3() && ctx.session->subscriptions().total() > 0;
   AnswerPing(ctx.args, subscribed, ctx.reply);
@@ -108,7 +107,7 @@ void Hello(Context& ctx) {
 }
 
 constexpr uint32_t kAnyState = kNoScript | kLoading | kStale | kFast | kNoAuth | kAllowBusy;
-constexpr uint32_t kEnds = kAnyState | kWhileSubscribed;
+constexpr uint32_t kAnyStateOrSubscribed = kAnyState | kWhileSubscribed;
 
 constexpr CommandSpec kConnectionCommands[] = {
     Spec("auth", Auth, -2, kAnyState, kNoKeys,
@@ -123,10 +122,10 @@ constexpr CommandSpec kConnectionCommands[] = {
     Spec("ping", Ping, -1, kFast | kWhileSubscribed, kNoKeys,
          {"[message]", "1.0.0", "O(1)", "Answers PONG, or its argument: the server lives."},
          {.tips = "request_policy:all_shards response_policy:all_succeeded"}),
-    Spec("quit", Quit, -1, kEnds, kNoKeys,
+    Spec("quit", Quit, -1, kAnyStateOrSubscribed, kNoKeys,
          {"", "1.0.0", "O(1)", "Closes the connection once all replies have left."},
          {.special = Special::kLeavesMulti}),
-    Spec("reset", Reset, 1, kEnds, kNoKeys,
+    Spec("reset", Reset, 1, kAnyStateOrSubscribed, kNoKeys,
          {"", "6.2.0", "O(1)", "Puts the connection into the state of a new one."},
          {.special = Special::kLeavesMulti}),
     Spec("select", Select, 2, kLoading | kStale | kFast | kAllowBusy, kNoKeys,

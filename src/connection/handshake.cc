@@ -16,18 +16,18 @@ constexpr std::string_view kWrongPassword =
     "WRONGPASS invalid username-password pair or user is disabled.";
 
 struct HelloOptions {
-  Args login;  // It holds the user and the password, or nothing.
+  Args login;  // The user and the password, or empty.
   std::optional<std::string_view> name;
 };
 
-// Returns the first error, or an empty string. Of a repeated option the last one counts.
+// Returns the first error, or an empty string. If an option is repeated, the last one wins.
 std::string ParseHelloOptions(Args args, HelloOptions* options) {
   for (size_t i = 2; i < args.size(); ++i) {
-    const size_t behind = args.size() - i - 1;
-    if (EqualsIgnoreCase(args[i], "auth") && behind >= 2) {
+    const size_t left = args.size() - i - 1;
+    if (EqualsIgnoreCase(args[i], "auth") && left >= 2) {
       options->login = args.subspan(i + 1, 2);
       i += 2;
-    } else if (EqualsIgnoreCase(args[i], "setname") && behind >= 1) {
+    } else if (EqualsIgnoreCase(args[i], "setname") && left >= 1) {
       options->name = args[++i];
       if (!ValidClientName(args[i])) return std::string(kInvalidClientName);
     } else {
@@ -75,8 +75,7 @@ bool AcceptHello(Args args, int current_version, Handshake& connection,
     return refuse(
         "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO "
         "<proto> AUTH <user> <pass> option can be used to authenticate the client and select the "
-        "RESP "
-        "protocol version at the same time");
+        "RESP protocol version at the same time");
   }
   if (options.name) connection.SetName(*options.name);
   reply.set_resp_version(static_cast<int>(version));

@@ -59,7 +59,7 @@ class ClusterWatch {
   replication::ReplicationFeed* const feed_;
   IdentityService* const identity_;
   const LocalNode own_;
-  // Held until a count takes effect, so that a verdict on the old minimum cannot follow that on the new one.
+  // Held until a count takes effect, so that a result for the old minimum cannot overwrite a newer one.
   Mutex replicas_mu_;
   int64_t min_replicas_ KIWI_GUARDED_BY(replicas_mu_) = 0;
   // Only HandOverShard uses these two fields. The time is monotonic.
@@ -67,11 +67,11 @@ class ClusterWatch {
   size_t handovers_ = 0;
 };
 
-// Notices when this node has lost its cluster, and tells the clients that only listen.
+// Disconnects passive clients when this node has lost contact with its cluster.
 //
-// Subscribers, Redis replicas, and tracking or blocked clients send no request that could fail. They would miss messages and jobs, and
-// serve stale caches for ever, so they are disconnected, which makes them drop their caches and look for another node.
-// The watch also tells the circuit breaker of every time without a leader.
+// Subscribers, Redis replicas, and tracking or blocked clients send no request that could fail. They would miss
+// messages and jobs, and serve stale caches forever. The watch disconnects them, so that they drop their caches and look
+// for another node. It also tells the circuit breaker whenever there is no leader.
 //
 // The class is not thread-safe.
 class IsolationWatch {
@@ -93,7 +93,7 @@ class IsolationWatch {
   connection::ClientRegistry* const clients_;
   request::Breaker* const breaker_;
   Clock* const clock_;
-  int64_t connected_ns_;  // At this time the node last knew a leader, or last closed its listeners.
+  int64_t connected_ns_;  // When the node last knew a leader, or last disconnected those clients.
 };
 
 }  // namespace kiwi::membership

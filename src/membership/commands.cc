@@ -64,7 +64,7 @@ Entries EntriesOf(const SnapshotReport& snapshot) {
           {"started_unix_ms", snapshot.started_unix_ms}};
 }
 
-// The latest last.
+// Replies with the samples, oldest first.
 void ReplyHistory(Context& ctx) {
   InfoStats stats;
   ctx.server->diagnostics->CollectInfo(kNeedHistory, &stats);
@@ -77,8 +77,8 @@ void ReplyHistory(Context& ctx) {
   }
 }
 
-// For people: one line for each field, member and snapshot, in the manner of INFO.
-void ReplyText(Context& ctx, const InfoStats& stats, const ClusterReport& group,
+// Replies with one line for each field, member and snapshot, in the format of INFO.
+void ReplyText(Context& ctx, const InfoStats& stats, const ClusterReport& report,
                const Entries& entries) {
   std::string text;
   for (const NamedStat& stat : stats.raft)
@@ -90,8 +90,8 @@ void ReplyText(Context& ctx, const InfoStats& stats, const ClusterReport& group,
       text.append(i == 1 ? ":" : ",").append(fields[i].Text('='));
     text.append("\r\n");
   };
-  for (const MemberReport& member : group.members) line("member", member.id, EntriesOf(member));
-  for (const SnapshotReport& each : group.snapshots) line("snapshot", each.peer, EntriesOf(each));
+  for (const MemberReport& member : report.members) line("member", member.id, EntriesOf(member));
+  for (const SnapshotReport& each : report.snapshots) line("snapshot", each.peer, EntriesOf(each));
   ctx.reply.Verbatim(text);
 }
 
@@ -101,19 +101,19 @@ void RaftStatus(Context& ctx) {
   if (ctx.args.size() > 1 && !as_text) return ctx.reply.Error(kSyntaxError);
   InfoStats stats;
   ctx.server->diagnostics->CollectInfo(kNeedRaft, &stats);
-  const ClusterReport group = ctx.server->membership->admin.Report(UsesTls(ctx.session));
-  Entries entries = {{"cluster_id", std::to_string(group.cluster_id)},
-                     {"shard", group.shard},
-                     {"generation", group.generation},
-                     {"generation_id", std::to_string(group.generation_id)},
-                     {"state", group.state},
-                     {"raft_address", ToText(group.raft)},
-                     {"part", group.part},
-                     {"write_fault", group.write_fault},
-                     {"leader_address", ToText(group.leader_client)}};
+  const ClusterReport report = ctx.server->membership->admin.Report(UsesTls(ctx.session));
+  Entries entries = {{"cluster_id", std::to_string(report.cluster_id)},
+                     {"shard", report.shard},
+                     {"generation", report.generation},
+                     {"generation_id", std::to_string(report.generation_id)},
+                     {"state", report.state},
+                     {"raft_address", ToText(report.raft)},
+                     {"part", report.part},
+                     {"write_fault", report.write_fault},
+                     {"leader_address", ToText(report.leader_client)}};
   // This tells a user who may not run SHARD STATUS that there can be other shards.
   if (ctx.keyspace.slots().sharded()) entries.emplace(entries.begin() + 1, "sharded", "yes");
-  if (as_text) return ReplyText(ctx, stats, group, entries);
+  if (as_text) return ReplyText(ctx, stats, report, entries);
   ctx.reply.Map(stats.raft.size() + entries.size() + 2);
   for (const NamedStat& stat : stats.raft) {
     ctx.reply.Bulk(stat.name);
@@ -121,11 +121,11 @@ void RaftStatus(Context& ctx) {
   }
   for (const MapEntry& entry : entries) entry.Write(ctx.reply);
   ctx.reply.Bulk("members");
-  ctx.reply.Array(group.members.size());
-  for (const MemberReport& member : group.members) ReplyMap(ctx.reply, EntriesOf(member));
+  ctx.reply.Array(report.members.size());
+  for (const MemberReport& member : report.members) ReplyMap(ctx.reply, EntriesOf(member));
   ctx.reply.Bulk("snapshots");
-  ctx.reply.Array(group.snapshots.size());
-  for (const SnapshotReport& each : group.snapshots) ReplyMap(ctx.reply, EntriesOf(each));
+  ctx.reply.Array(report.snapshots.size());
+  for (const SnapshotReport& each : report.snapshots) ReplyMap(ctx.reply, EntriesOf(each));
 }
 
 // --- membership changes ---
@@ -137,7 +137,7 @@ bool NodeIdArg(Context& ctx, std::string_view text, uint64_t* id) {
   return true;
 }
 
-// An optional last argument FORCE.
+// Parses an optional FORCE as the last argument.
 bool ForceArg(Context& ctx, size_t at, bool* force) {
   *force = ctx.args.size() > at;
   if (!*force || (ctx.args.size() == at + 1 && EqualsIgnoreCase(ctx.args[at], "force"))) {
@@ -209,15 +209,15 @@ bool NodeListArgs(Context& ctx, std::vector<Address>* nodes) {
 void ClusterInit(Context& ctx) {
   std::vector<Address> others;
   if (!NodeListArgs(ctx, &others)) return;
-  const ClusterReport group = ctx.server->membership->admin.Report(UsesTls(ctx.session));
-  if (group.cluster_id == 0)
+  const ClusterReport report = ctx.server->membership->admin.Report(UsesTls(ctx.session));
+  if (report.cluster_id == 0)
     return ReplyChange(ctx, ctx.server->membership->identity.Create(others));
   ReplyMap(ctx.reply,
-           {{"cluster_id", std::to_string(group.cluster_id)}, {"node_id", group.node_id}},
+           {{"cluster_id", std::to_string(report.cluster_id)}, {"node_id", report.node_id}},
            /*further=*/1);
   ctx.reply.Bulk("members");
-  ctx.reply.Array(group.members.size());
-  for (const MemberReport& member : group.members) {
+  ctx.reply.Array(report.members.size());
+  for (const MemberReport& member : report.members) {
     ctx.reply.Integer(static_cast<int64_t>(member.id));
   }
 }
@@ -305,7 +305,7 @@ constexpr CommandSpec kRaftCommands[] = {
          {.special = Special::kRecovery}),
 };
 
-// --- the roles of Redis ---
+// --- ROLE, FAILOVER and REPLICAOF ---
 
 void Role(Context& ctx) {
   const ClusterState cluster = ctx.server->describe_cluster().For(UsesTls(ctx.session));
@@ -339,11 +339,11 @@ void Role(Context& ctx) {
 }
 
 struct FailoverTarget {
-  std::string_view host;  // empty: any voter that is up to date
+  std::string_view host;  // Empty for any voter that is up to date.
   int64_t port = 0;
 };
 
-// Returns false, with the reply written, if the options make no sense.
+// Returns false after writing an error.
 bool ParseFailover(Context& ctx, FailoverTarget* target, bool* abort) {
   for (size_t i = 1; i < ctx.args.size(); ++i) {
     const size_t left = ctx.args.size() - i - 1;
@@ -392,7 +392,7 @@ void Failover(Context& ctx) {
 
 void ReplicaOf(Context& ctx) {
   if (EqualsIgnoreCase(ctx.args[1], "no") && EqualsIgnoreCase(ctx.args[2], "one")) {
-    return ctx.reply.Ok();  // it follows no server outside its own cluster
+    return ctx.reply.Ok();  // Kiwi never replicates from outside its cluster.
   }
   int64_t port = 0;
   if (!ParseInt64(ctx.args[2], &port) || port < 0 || port > UINT16_MAX)

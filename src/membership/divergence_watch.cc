@@ -67,7 +67,7 @@ void DivergenceWatch::Tick() {
   std::vector<std::string> command;
   {
     MutexLock lock(mu_);
-    // The store comes first, so that an old checksum never marks the state of a new snapshot.
+    // Read the store first, so that an old checksum never marks the state of a new snapshot.
     const std::shared_ptr<datadir::StateStore> store = own_.engine->snapshots().store();
     const History history = own_.engine->keyspace().checksum().history();
     const Verdict verdict = Decide(*store, history, voters, now_ms);
@@ -89,7 +89,7 @@ void DivergenceWatch::Tick() {
   node.Kick(request::ThreadMayBlock());
 }
 
-// The only voter has no witness but its own log, and no other data can replace its own.
+// A sole voter can compare only with its own log, and has no peer to repair it.
 DivergenceWatch::Verdict DivergenceWatch::Decide(datadir::StateStore& store, const History& history,
                                                  const std::vector<raft::NodeId>& voters,
                                                  int64_t now_ms) {

@@ -49,7 +49,7 @@ class DivergenceWatch {
   void Enter(const Verdict& verdict, bool alone) KIWI_REQUIRES(mu_);
   void UpdateTrust(int64_t now_ms) KIWI_REQUIRES(mu_);
   void HandOver(const std::vector<raft::NodeId>& voters, int64_t now_ms) KIWI_REQUIRES(mu_);
-  // Returns the write that the leader must log now, or nothing.
+  // Returns the command that the leader must log now, or an empty list.
   std::vector<std::string> DueCommand(const History& history, int64_t now_ms) KIWI_REQUIRES(mu_);
   // Stores the mark and keeps a checkpoint as evidence. It runs on a worker.
   void Persist(runtime::UniqueTask& task);

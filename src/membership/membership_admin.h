@@ -15,14 +15,15 @@ struct MemberReport {
   uint64_t id = 0;
   Address raft;
   Address client;
-  std::string role;              // leader, voter, learner
-  bool connected = false;        // itself: true
-  int64_t last_contact_ms = -1;  // ago; itself 0; -1: never, or not known
-  // Of a leader's members; -1: not known here.
-  std::string state;  // probe, replicate, snapshot; empty: not known here
+  std::string role;        // "leader", "voter" or "learner".
+  bool connected = false;  // True for this node.
+  int64_t last_contact_ms =
+      -1;  // The time since its last message: 0 for this node, and -1 if unknown.
+  // Only the leader knows the following fields. Elsewhere they are empty or -1.
+  std::string state;  // "probe", "replicate" or "snapshot".
   int64_t match = -1;
   int64_t lag_entries = -1;
-  int64_t lag_ms = -1;  // the age of the oldest entry that it has not
+  int64_t lag_ms = -1;  // The age of the oldest entry that the member lacks.
 };
 
 struct SnapshotReport {
@@ -36,26 +37,25 @@ struct SnapshotReport {
 struct ClusterReport {
   uint64_t cluster_id = 0;
   uint64_t shard = 0;
-  uint64_t generation = 0;  // its number
+  uint64_t generation = 0;  // The generation's number.
   uint64_t generation_id = 0;
   std::string state;  // identity::NameOf
   Address raft;
   uint64_t node_id = 0;
-  uint64_t leader_id = 0;  // 0: none is known
+  uint64_t leader_id = 0;  // 0 if no leader is known.
   Address leader_client;
-  // This node's part: voter, learner; joining (it has not received its cluster's data yet), removed,
-  // log_diverged (it keeps committed entries that the leader lacks), or
-  // log_maybe_truncated (it may have lost acknowledged writes, and takes no part in elections).
+  // How this node participates: "voter", "learner", "joining" (it lacks the cluster's data), "removed",
+  // "log_diverged" (it has committed entries that the leader lacks), or
+  // "log_maybe_truncated" (it may have lost acknowledged writes, and stays out of elections).
   std::string part;
-  // It says why this node cannot commit writes, and is empty if no reason is known.
+  // The reason why this node cannot commit writes, if one is known.
   std::string write_fault;
   std::vector<MemberReport> members;
   std::vector<SnapshotReport> snapshots;
 };
 
-// Errors: kNotLeader, with where the leader is; kBusy: try again later; kAborted: it is not known
-// whether it took effect; others are final.
-// The class is thread-safe. The changes may wait.
+// The class is thread-safe. The methods that change something may block. They return kNotLeader with the leader's
+// address, kBusy if a retry may succeed, and kAborted if the outcome is unknown. Other errors are final.
 class MembershipAdmin {
  public:
   // The pointers must outlive the object. `request_restart` asks for a clean restart of the process.
@@ -64,11 +64,11 @@ class MembershipAdmin {
 
   // With `tls`, the addresses for clients are those of the TLS ports.
   ClusterReport Report(bool tls);
-  // Ok: another node leads. 0: whoever is furthest.
+  // Returns once another node leads. An `id` of 0 picks the voter with the longest log.
   Status TransferLeader(uint64_t id);
-  // A learner, promoted by itself once it has caught up. client.port 0: it tells by itself.
+  // Adds a learner, which is promoted once it has caught up. If `client.port` is 0, the node announces its address.
   Status AddNode(uint64_t id, const Address& raft, const Address& client);
-  // force: even if it holds the cluster up for a while; never if no majority would be reachable.
+  // `force` allows a change that stalls the cluster for a while, but never one that leaves no reachable majority.
   Status PromoteNode(uint64_t id, bool force);
   Status RemoveNode(uint64_t id, bool force);
   // Records the raft address of a member that cannot announce it itself.

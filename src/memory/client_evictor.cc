@@ -21,7 +21,7 @@ void ClientEvictor::PublishLimit() {
 }
 
 void ClientEvictor::RunCycle() {
-  PublishLimit();  // A percentage follows maxmemory.
+  PublishLimit();  // maxmemory may have changed, and a percentage depends on it.
   const size_t bytes = settings_->clients_memory_limit();
   if (bytes == 0) return;
   const size_t evicted = registry_->EvictAbove(bytes);

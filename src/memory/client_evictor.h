@@ -24,7 +24,7 @@ class ClientEvictor {
   void RunCycle();
 
  private:
-  // Gives the sessions the limit in bytes, so that no commit's replies exceed it between two cycles.
+  // Gives the sessions the limit in bytes, so that they can enforce it between two cycles.
   void PublishLimit();
 
   connection::ClientRegistry* const registry_;

@@ -12,7 +12,7 @@ int64_t WastedBytes(const AllocatorStats& memory) {
   return static_cast<int64_t>(memory.active - std::min(memory.active, memory.allocated));
 }
 
-// Returns 0 if too little is wasted.
+// Returns the share of a core to spend, in percent, or 0 if too little is wasted.
 int64_t CorePercent(const Defragmenter::Options& options, const AllocatorStats& memory) {
   const int64_t wasted = WastedBytes(memory);
   const int64_t above =
@@ -45,8 +45,9 @@ void Defragmenter::Tick(int64_t period_ns) {
     MutexLock lock(mu_);
     const AllocatorStats memory = options_.enabled ? ReadAllocator() : AllocatorStats();
     const int64_t wasted = WastedBytes(memory);
-    stubborn_wasted_ = std::min(stubborn_wasted_, wasted);
-    percent_ = wasted > stubborn_wasted_ + stubborn_wasted_ / 8 ? CorePercent(options_, memory) : 0;
+    unmovable_wasted_ = std::min(unmovable_wasted_, wasted);
+    percent_ =
+        wasted > unmovable_wasted_ + unmovable_wasted_ / 8 ? CorePercent(options_, memory) : 0;
     if (percent_ != 0 && walk_wasted_ < 0) walk_wasted_ = wasted;
   }
   budget_ns_ = period_ns * percent_ / 100;
@@ -58,8 +59,8 @@ void Defragmenter::EndWalk() {
   const int64_t wasted = WastedBytes(ReadAllocator());
   MutexLock lock(mu_);
   const int64_t before = std::exchange(walk_wasted_, -1);
-  // A walk that gains less than 1/32 starts a rest. Waste that arose during it is not stubborn.
-  stubborn_wasted_ =
+  // If a walk frees less than 1/32 of the waste, treat the waste that it began with as unmovable.
+  unmovable_wasted_ =
       wasted > before - before / 32 ? std::max<int64_t>(std::min(before, wasted), 0) : 0;
   budget_ns_ = 0;
 }

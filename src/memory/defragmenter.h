@@ -33,7 +33,7 @@ class Defragmenter {
   // Lets a worker spend a share of the next `period_ns`, if enough memory is wasted. One thread calls it.
   void Tick(int64_t period_ns) KIWI_EXCLUDES(mu_);
 
-  // Returns the present share of a core in percent.
+  // Returns the current share of a core in percent.
   int64_t percent() const { return percent_; }
   // Returns the number of allocations that were moved.
   uint64_t hits() const { return hits_; }
@@ -47,10 +47,10 @@ class Defragmenter {
   runtime::UniqueTask task_;
   Mutex mu_;
   Options options_ KIWI_GUARDED_BY(mu_);
-  // The wasted bytes when the present walk began, or -1 between walks.
+  // The wasted bytes when the current walk began, or -1 between walks.
   int64_t walk_wasted_ KIWI_GUARDED_BY(mu_) = -1;
-  // The least wasted bytes since a walk that gained nothing, or else 0. The next walk waits until more is wasted.
-  int64_t stubborn_wasted_ KIWI_GUARDED_BY(mu_) = 0;
+  // The lowest waste in bytes since a walk that freed nothing, or 0. The next walk starts only when more is wasted.
+  int64_t unmovable_wasted_ KIWI_GUARDED_BY(mu_) = 0;
   keyspace::DefragCursor cursor_;  // Only the task uses it.
   std::atomic<int64_t> budget_ns_{0};
   std::atomic<int64_t> percent_{0};

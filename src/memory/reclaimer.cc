@@ -14,7 +14,7 @@
 namespace kiwi::memory {
 namespace {
 
-// A round takes this many expired keys and fields, so a client's write waits a few milliseconds for it at most.
+// The most expired keys and fields in a round. It bounds a client's wait to a few milliseconds.
 constexpr size_t kRoundSize = 8192;
 constexpr size_t kRecordKeysMax = 256;
 constexpr size_t kRecordBytesMax = 1 << 20;
@@ -36,7 +36,7 @@ uint64_t BytesOf(keyspace::Keyspace& keyspace,
 
 }  // namespace
 
-// Each write of the round holds a reference, so it ends when the last one is applied or has failed.
+// Each write of the round holds a reference, so the round ends when the last one is applied or has failed.
 struct Reclaimer::Round {
   explicit Round(Reclaimer* reclaimer) : owner(*reclaimer) {}
   ~Round() {
@@ -86,7 +86,7 @@ void Reclaimer::Run() {
   const auto round = std::make_shared<Round>(this);
   if (paused_() || node_.storage_failed()) return;
   round->more = expires_ && node_.is_leader() && Expire(round);
-  // Live keys stay while dead ones are left to take.
+  // Evict live keys only when no expired ones are left.
   if (evicts_ && !round->more)
     round->more = evictor_.EvictAhead(
         round->expired_bytes, [round](const request::WriteResult& reply) { round->Note(reply); });

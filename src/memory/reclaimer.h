@@ -1,7 +1,7 @@
 // Removes expired keys and fields, evicts ahead of need, and drops abandoned uploads (decision 024). The removals go
 // through the log, so all nodes agree.
 //
-// It works in rounds of bounded size. While more is owed, the next round begins as soon as the last one is applied.
+// It works in rounds of bounded size. While work remains, the next round begins as soon as the last one is applied.
 #pragma once
 
 #include <atomic>
@@ -28,7 +28,7 @@ class Reclaimer {
 
   // Begins a round on the leader, unless one is under way. Call it ten times a second.
   void Tick();
-  // Has a worker evict, because a write that this node has admitted nears maxmemory.
+  // Starts an eviction round on a worker. Call it when an admitted write brings the memory near maxmemory.
   void Wake();
   void SetActiveExpire(bool on) { expires_ = on; }
 
@@ -37,7 +37,7 @@ class Reclaimer {
   using RoundRef = std::shared_ptr<Round>;
 
   void Run();
-  // Returns true if the round has had no room for all that is due.
+  // Proposes the removal of expired keys and fields. Returns true if the round was too small for all of them.
   bool Expire(const RoundRef& round);
   // Moves the names out of `expired`, into writes of bounded size for each database.
   void ProposeKeys(std::span<keyspace::Keyspace::ExpiredKey> expired, const RoundRef& round);

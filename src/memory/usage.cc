@@ -46,7 +46,7 @@ AllocatorStats ReadAllocator() {
   }
   uint64_t epoch = 1;
   size_t length = sizeof(epoch);
-  mallctl("epoch", &epoch, &length, &epoch, length);  // refreshes the figures
+  mallctl("epoch", &epoch, &length, &epoch, length);  // Refreshes the statistics.
   const std::string version = Read<const char*>("version") ? Read<const char*>("version") : "";
   stats.name = "jemalloc-" + version.substr(0, version.find('-'));
   stats.allocated = Read<size_t>("stats.allocated");
@@ -93,7 +93,7 @@ std::string ReadAllocatorReport() {
 
 namespace {
 
-// Lowers `limit` to the numbers in `file` of the group and its ancestors. The word "max" is no limit.
+// Lowers `limit` to the numbers in `file` of the group and its ancestors. The word "max" means no limit.
 void ApplyLimits(const std::string& mount, std::string group, const char* file,
                  std::optional<uint64_t>* limit) {
   for (;; group = storage::ParentPath(group)) {

@@ -10,15 +10,15 @@ namespace kiwi::memory {
 
 struct AllocatorStats {
   std::string name;        // "jemalloc-5.3.0" or "libc"
-  uint64_t allocated = 0;  // bytes in use by the program
-  uint64_t active = 0;     // bytes in pages that hold any of them
-  uint64_t resident = 0;   // bytes of physical memory held
+  uint64_t allocated = 0;  // Bytes that the program uses.
+  uint64_t active = 0;     // Bytes in pages with at least one allocation.
+  uint64_t resident = 0;   // Bytes of physical memory that the allocator holds.
 };
 
 AllocatorStats ReadAllocator();
-// A report for people; empty when the allocator has none.
+// Returns the allocator's human-readable report, or an empty string if it has none.
 std::string ReadAllocatorReport();
-// Moves a block of malloc out of a slab that is less than three quarters full, and returns where it is now.
+// Moves a malloc block if its slab is less than three quarters full. Returns the block's current address.
 void* MoveIfSparse(void* block, size_t size);
 // Starts the allocator's background threads again, which a forked process has lost.
 void RestartAllocatorThreads();

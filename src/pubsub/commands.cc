@@ -1,4 +1,4 @@
-// Channels: SUBSCRIBE and its kin, PUBLISH, PUBSUB; and MONITOR, whose client listens as well.
+// The commands for channels: SUBSCRIBE, PUBLISH and their variants, and PUBSUB. MONITOR is here because it also subscribes.
 #include <array>
 #include <string>
 
@@ -21,7 +21,7 @@ struct Words {
 constexpr std::array<Words, kSubscriptionKinds> kWords = {
     {{"subscribe", "unsubscribe"}, {"psubscribe", "punsubscribe"}, {"ssubscribe", "sunsubscribe"}}};
 
-// Channels and patterns are counted together, shard channels by themselves.
+// Channels and patterns are counted together, and shard channels separately.
 int64_t CountFor(const SubscriptionsView& subscriptions, Kind kind) {
   if (kind == Kind::kShardChannel) return static_cast<int64_t>(subscriptions.Count(kind));
   return static_cast<int64_t>(subscriptions.Count(Kind::kChannel) +
@@ -43,7 +43,7 @@ void Subscribe(Context& ctx) {
   }
 }
 
-// name: null if there was nothing to unsubscribe from.
+// `name` is null if there was nothing to unsubscribe from.
 void ReplyUnsubscribed(Context& ctx, Kind kind, const std::string_view* name) {
   SubscriptionsView& subscriptions = ctx.session->subscriptions();
   if (name != nullptr) {
@@ -109,32 +109,33 @@ void Monitor(Context& ctx) {
   if (ctx.session->in_transaction()) {
     return ctx.reply.Error("ERR MONITOR isn't allowed for DENY BLOCKING client");
   }
-  if (ctx.session->subscriptions().Monitor()) ctx.reply.Ok();  // else no reply, as in Redis
+  // As in Redis, a repeated MONITOR gets no reply.
+  if (ctx.session->subscriptions().Monitor()) ctx.reply.Ok();
 }
 
 constexpr uint32_t kListens = kPubsub | kNoScript | kLoading | kStale | kCheap | kWhileSubscribed;
 constexpr uint32_t kPublishes = kPubsub | kLoading | kStale | kFast | kMayReplicate;
-constexpr uint32_t kLooks = kPubsub | kLoading | kStale;
+constexpr uint32_t kInspects = kPubsub | kLoading | kStale;
 
 constexpr CommandSpec kPubsubSubcommands[] = {
-    Spec("channels", Channels<Kind::kChannel>, -2, kLooks, kNoKeys,
+    Spec("channels", Channels<Kind::kChannel>, -2, kInspects, kNoKeys,
          {"[pattern]", "2.8.0",
           "O(N) where N is the number of active channels, and assuming constant time pattern "
           "matching (relatively short channels and patterns)",
           "Lists the channels that have subscribers."}),
     Help("6.2.0"),
-    Spec("numpat", NumPat, 2, kLooks, kNoKeys,
+    Spec("numpat", NumPat, 2, kInspects, kNoKeys,
          {"", "2.8.0", "O(1)", "Counts the patterns that have subscribers."}),
-    Spec("numsub", NumSub<Kind::kChannel>, -2, kLooks, kNoKeys,
+    Spec("numsub", NumSub<Kind::kChannel>, -2, kInspects, kNoKeys,
          {"[channel...]", "2.8.0",
           "O(N) for the NUMSUB subcommand, where N is the number of requested channels",
           "Counts the subscribers of channels."}),
-    Spec("shardchannels", Channels<Kind::kShardChannel>, -2, kLooks, kNoKeys,
+    Spec("shardchannels", Channels<Kind::kShardChannel>, -2, kInspects, kNoKeys,
          {"[pattern]", "7.0.0",
           "O(N) where N is the number of active shard channels, and assuming constant time pattern "
           "matching (relatively short shard channels).",
           "Lists the shard channels that have subscribers."}),
-    Spec("shardnumsub", NumSub<Kind::kShardChannel>, -2, kLooks, kNoKeys,
+    Spec("shardnumsub", NumSub<Kind::kShardChannel>, -2, kInspects, kNoKeys,
          {"[channel...]", "7.0.0",
           "O(N) for the SHARDNUMSUB subcommand, where N is the number of requested shard channels",
           "Counts the subscribers of shard channels."}),

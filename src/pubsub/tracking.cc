@@ -235,7 +235,7 @@ void Tracking::Send(const TrackedClient& client, std::span<const std::string_vie
 // --- one client ---
 
 bool ClientTracking::Decide(const commands::Command& command) {
-  const commands::TrackingOptions& options = client_->options;
+  const TrackingOptions& options = client_->options;
   const bool given = caching_given_;
   const bool is_client = command.parent != nullptr && command.parent->spec->name == "client";
   if (!is_client) caching_given_ = false;
@@ -252,7 +252,7 @@ void ClientTracking::NoteRead(const commands::Command& command, commands::Args a
   }
 }
 
-void ClientTracking::Enable(commands::TrackingOptions options) {
+void ClientTracking::Enable(TrackingOptions options) {
   pushes_->Open();
   if (options.broadcast && options.prefixes.empty() && !on()) options.prefixes.emplace_back();
   const std::vector<std::string> added = options.prefixes;

@@ -23,12 +23,20 @@
 #include "base/hash.h"
 #include "base/mutex.h"
 #include "commands/core/command.h"
-#include "commands/core/tracking_view.h"
 #include "connection/client_registry.h"
 #include "connection/push_queue.h"
 #include "keyspace/change.h"
 
 namespace kiwi::pubsub {
+
+struct TrackingOptions {
+  bool broadcast = false;  // BCAST: report all keys with one of the prefixes, read or not.
+  bool opt_in = false;     // OPTIN: track only the command after CLIENT CACHING YES.
+  bool opt_out = false;    // OPTOUT: skip the command after CLIENT CACHING NO.
+  bool no_loop = false;    // NOLOOP: do not report the client's own changes.
+  uint64_t redirect = 0;   // The id of the client that receives the messages, or 0 for this one.
+  std::vector<std::string> prefixes;
+};
 
 struct TrackingStats {
   size_t keys = 0;
@@ -39,7 +47,7 @@ struct TrackingStats {
 // A client that receives invalidations. Immutable.
 struct TrackedClient {
   std::shared_ptr<connection::ClientRecord> record;
-  commands::TrackingOptions options;
+  TrackingOptions options;
 };
 
 // The class is thread-safe.
@@ -116,13 +124,13 @@ class Tracking final : public keyspace::ChangeListener {
 
 // The CLIENT TRACKING state of one connection. It belongs to the thread that runs the client's
 // batch, or else to the client's loop.
-class ClientTracking final : public commands::TrackingView {
+class ClientTracking {
  public:
   // The arguments must outlive this object.
   ClientTracking(Tracking* tracking, connection::LazyPushQueue* pushes,
                  const std::shared_ptr<connection::ClientRecord>* record)
       : tracking_(tracking), pushes_(pushes), record_(*record) {}
-  ~ClientTracking() override { Disable(); }
+  ~ClientTracking() { Disable(); }
 
   bool on() const { return client_ != nullptr; }
   // Returns true if the keys that the command or its transaction reads are tracked. Call this once
@@ -131,17 +139,18 @@ class ClientTracking final : public commands::TrackingView {
   // Tracks the keys that the command has read. The caller holds their stripes.
   void NoteRead(const commands::Command& command, commands::Args args);
 
-  // --- commands::TrackingView ---
-  const commands::TrackingOptions* options() const override {
+  // Returns null if tracking is off.
+  const TrackingOptions* options() const {
     return client_ == nullptr ? nullptr : &client_->options;
   }
-  bool caching_given() const override { return caching_given_; }
-  bool redirect_broken() const override {
-    return record_->Has(connection::ClientRecord::kRedirectBroken);
-  }
-  void Enable(commands::TrackingOptions options) override;
-  void Disable() override;
-  void GiveCaching() override { caching_given_ = true; }
+  // Returns true if CLIENT CACHING applies to the next command.
+  bool caching_given() const { return caching_given_; }
+  // Returns true if the client that receives the messages has disconnected.
+  bool redirect_broken() const { return record_->Has(connection::ClientRecord::kRedirectBroken); }
+  // Replaces the options, except that the prefixes are added to the existing ones.
+  void Enable(TrackingOptions options);
+  void Disable();
+  void GiveCaching() { caching_given_ = true; }
 
  private:
   void UpdateRecord();

@@ -1,7 +1,6 @@
 // SYNC, PSYNC and REPLCONF: a redis-server, redis-cli --replica, redis-cli --rdb and tools that
 // follow changes replicate from any node. They get an RDB file first, then each change as a command
-// (effects.h). Whoever comes back soon gets only the changes that it has missed.
-#include <algorithm>
+// (effects.h). A replica that reconnects soon gets only the changes that it has missed.
 #include <optional>
 #include <string>
 #include <utility>
@@ -10,14 +9,18 @@
 #include "commands/core/args.h"
 #include "commands/core/cluster_state.h"
 #include "commands/core/deferred_reply.h"
-#include "commands/core/replica_view.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "replication/data_file.h"
+#include "replication/feed.h"
 
 namespace kiwi::commands {
 namespace {
+
+using replication::DataFile;
+using replication::ReplicaClient;
+using replication::ReplicaOptions;
 
 void Fail(Context& ctx, std::string_view why) {
   ctx.reply.Error("ERR Cannot synchronize: " + std::string(why));
@@ -41,11 +44,11 @@ bool HasExpiringFields(Context& ctx) {
   return found;
 }
 
-// Leaves the file to be read in pieces, each when the client is about to take it.
+// Defers the reading of each piece until the client is ready for it.
 void SendFile(Context& ctx, const DataFile& file) {
   constexpr uint64_t kPieceBytes = 1 << 20;
   for (uint64_t at = 0; at < file.bytes; at += kPieceBytes) {
-    // Counts nothing: what the client is sent here is not held in memory.
+    // The size is 0, because a pending piece holds no memory.
     ctx.deferred->Add(ctx.reply, 0, [at, read = file.read, session = ctx.session](auto& reply) {
       const Result<std::string> piece = read(at);
       if (piece.ok()) {
@@ -63,7 +66,7 @@ void Synchronize(Context& ctx, bool partial_form) {
   if (!ctx.server->keyspace->CatchUp().ok()) {
     return ctx.reply.Error("NOMASTERLINK Can't SYNC while not connected with my master");
   }
-  ReplicaView& replica = ctx.session->replica();
+  ReplicaClient& replica = ctx.session->replica();
   ReplicaOptions& options = replica.options();
   // Tools that use SYNC or want only the file get everything, as they do from Valkey.
   if (!partial_form || options.only_data) options.takes_field_expiry = true;
@@ -75,7 +78,7 @@ void Synchronize(Context& ctx, bool partial_form) {
   if (!options.takes_field_expiry && file->has_expiring_fields) return RefuseOlderReplica(ctx);
   StreamPosition start;
   if (options.only_data) {
-    start.id = ctx.server->describe_cluster().replication_id;  // it leads to no stream
+    start.id = ctx.server->describe_cluster().replication_id;  // No stream has this id.
   } else if (std::optional<StreamPosition> started = replica.Start(file->index)) {
     start = *std::move(started);
   } else {
@@ -89,26 +92,26 @@ void Synchronize(Context& ctx, bool partial_form) {
   SendFile(ctx, *file);
 }
 
-// A client that replicates already gets no answer, as in Redis: it would stand among the changes.
+// As in Redis, a client that is already a replica gets no reply, which would corrupt its stream.
 void Sync(Context& ctx) {
   if (!ctx.session->replica().follows()) Synchronize(ctx, /*partial_form=*/false);
 }
 
-// PSYNC id offset: the replica wants the stream from this byte on, the first being 1. A new one
-// says "?".
+// PSYNC id offset: the replica asks for the stream from this byte on, counting from 1. A new replica
+// sends the id "?".
 void Psync(Context& ctx) {
-  ReplicaView& replica = ctx.session->replica();
+  ReplicaClient& replica = ctx.session->replica();
   int64_t wanted = 0;
   if (replica.follows() || !IntArg(ctx, ctx.args[2], &wanted)) return;
   const StreamPosition position{.id = std::string(ctx.args[1]),
                                 .offset = static_cast<uint64_t>(wanted) - 1};
-  const bool was_here = position.id != "?" && !replica.options().only_data;
-  if (!was_here || !replica.Resume(position)) return Synchronize(ctx, /*partial_form=*/true);
+  const bool may_resume = position.id != "?" && !replica.options().only_data;
+  if (!may_resume || !replica.Resume(position)) return Synchronize(ctx, /*partial_form=*/true);
   ctx.reply.buffer() +=
       replica.options().names_stream ? "+CONTINUE " + position.id + "\r\n" : "+CONTINUE\r\n";
 }
 
-// False: the error is written.
+// Returns false after writing an error.
 bool FilterArg(Context& ctx, std::string_view value, ReplicaOptions* options) {
   options->keys = value.empty();
   options->functions = value.empty() || EqualsIgnoreCase(value, "functions");
@@ -129,7 +132,7 @@ void ReplConf(Context& ctx) {
   for (size_t i = 1; i < ctx.args.size(); i += 2) {
     const std::string_view value = ctx.args[i + 1];
     int64_t number = 0;
-    if (EqualsIgnoreCase(ctx.args[i], "ack")) {  // which expects no answer
+    if (EqualsIgnoreCase(ctx.args[i], "ack")) {  // ACK gets no reply.
       if (ParseInt64(value, &number) && number >= 0) {
         ctx.session->replica().Acknowledge(static_cast<uint64_t>(number));
       }

@@ -17,7 +17,7 @@ constexpr size_t kRdbPieceBytes = size_t{1} << 20;
 
 // Syncs the file, because the RocksDB and LevelDB engines cannot read it before that.
 Status WriteFile(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
-                 const commands::ReplicaOptions& options, storage::FileWriter& file) {
+                 const ReplicaOptions& options, storage::FileWriter& file) {
   const raft::EntryTime& clock = checkpoint.host.clock;
   const keyspace::AccessContext access{.now_ms = clock.now_ms,
                                        .unix_offset_ms = clock.unix_offset_ms};
@@ -52,7 +52,7 @@ DataFileMaker::DataFileMaker(raft::Node* node, datadir::SnapshotKeeper* snapshot
   if (last.ok()) (void)last->store->files().Remove(kName);
 }
 
-Result<commands::DataFile> DataFileMaker::Make(const commands::ReplicaOptions& options) {
+Result<DataFile> DataFileMaker::Make(const ReplicaOptions& options) {
   KIWI_RETURN_IF_ERROR(node_.applier().WaitCheckpoint());
   KIWI_ASSIGN_OR_RETURN(const datadir::SnapshotKeeper::Checkpoint checkpoint,
                         snapshots_.OpenCheckpoint());
@@ -73,7 +73,7 @@ Result<commands::DataFile> DataFileMaker::Make(const commands::ReplicaOptions& o
   }
   KIWI_LOG(kInfo, "data file written for a replica index={} bytes={}", checkpoint.host.meta.index,
            reader->size());
-  return commands::DataFile{
+  return DataFile{
       .index = checkpoint.host.meta.index,
       .bytes = reader->size(),
       .has_expiring_fields = checkpoint.file->meta().has_expiring_fields,

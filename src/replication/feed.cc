@@ -116,7 +116,7 @@ void ReplicationFeed::Join(Replica replica) {
 }
 
 void ReplicationFeed::Add(std::shared_ptr<connection::PushQueue> replica,
-                          const commands::ReplicaOptions& options) {
+                          const ReplicaOptions& options) {
   MutexLock lock(mu_);
   BeginStream();
   ++counts_.full_syncs;
@@ -145,7 +145,7 @@ std::optional<commands::StreamPosition> ReplicationFeed::Start(const connection:
 
 bool ReplicationFeed::Resume(std::shared_ptr<connection::PushQueue> replica,
                              const commands::StreamPosition& position,
-                             const commands::ReplicaOptions& options) {
+                             const ReplicaOptions& options) {
   MutexLock lock(mu_);
   std::optional<std::string> missed;
   if (stream_ && stream_->id() == position.id &&

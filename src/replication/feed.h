@@ -20,8 +20,8 @@
 #include <vector>
 
 #include "base/mutex.h"
+#include "commands/core/cluster_state.h"
 #include "commands/core/info_stats.h"
-#include "commands/core/replica_view.h"
 #include "commands/types/effects.h"
 #include "connection/client_registry.h"
 #include "connection/client_settings.h"
@@ -29,6 +29,16 @@
 #include "keyspace/keyspace.h"
 
 namespace kiwi::replication {
+
+// The options that a replica has set with REPLCONF.
+struct ReplicaOptions {
+  bool only_data = false;  // Send the RDB file, but no later changes.
+  bool keys = true;
+  bool functions = true;
+  bool names_stream = false;  // The replica expects the stream's id after CONTINUE ("capa psync2").
+  // The replica understands hash fields that expire. Older servers would ignore their commands.
+  bool takes_field_expiry = false;
+};
 
 // --- the stream ---
 //
@@ -96,8 +106,8 @@ class ReplicationFeed {
   // --- any thread ---
   // Adds a replica for a full sync. Without takes_field_expiry, it is closed as soon as a hash
   // field gets a time to live.
-  void Add(std::shared_ptr<connection::PushQueue> replica,
-           const commands::ReplicaOptions& options = {}) KIWI_EXCLUDES(mu_);
+  void Add(std::shared_ptr<connection::PushQueue> replica, const ReplicaOptions& options = {})
+      KIWI_EXCLUDES(mu_);
   // Starts sending the changes after log index `index`, and returns their position in the stream.
   // Returns nullopt if the replica was dropped, because it exceeded its limit or the data were
   // replaced.
@@ -106,8 +116,8 @@ class ReplicationFeed {
   // Adds a replica that has the stream up to `position`, and sends it the rest. Returns false if it
   // needs a full sync.
   bool Resume(std::shared_ptr<connection::PushQueue> replica,
-              const commands::StreamPosition& position,
-              const commands::ReplicaOptions& options = {}) KIWI_EXCLUDES(mu_);
+              const commands::StreamPosition& position, const ReplicaOptions& options = {})
+      KIWI_EXCLUDES(mu_);
   void Remove(const connection::PushQueue& replica) KIWI_EXCLUDES(mu_);
   // Forwards a Pub/Sub message. Call PushQueue::Wake after this method and those below.
   void Publish(bool sharded, std::string_view channel, std::string_view message) KIWI_EXCLUDES(mu_);
@@ -189,13 +199,13 @@ class ReplicationFeed {
 
 // The state of a client that replicates with SYNC or PSYNC. The object belongs to the thread that
 // runs the client's batch, or else to the client's loop.
-class ReplicaClient final : public commands::ReplicaView {
+class ReplicaClient {
  public:
   // The arguments must outlive this object.
   ReplicaClient(ReplicationFeed* feed, connection::LazyPushQueue* pushes,
                 connection::ClientRecord* record)
       : feed_(*feed), pushes_(*pushes), record_(*record) {}
-  ~ReplicaClient() override { End(); }
+  ~ReplicaClient() { End(); }
 
   void End() {
     if (!follows_) return;
@@ -204,27 +214,30 @@ class ReplicaClient final : public commands::ReplicaView {
     record_.SetFlag(connection::ClientRecord::kReplica, false);
   }
 
-  // --- commands::ReplicaView ---
-  commands::ReplicaOptions& options() override { return options_; }
-  bool follows() const override { return follows_; }
-  void Follow() override {
+  ReplicaOptions& options() { return options_; }
+  bool follows() const { return follows_; }
+  // Makes the client a replica. The feed holds its changes back until Start.
+  void Follow() {
     if (follows_) return;
     Begin();
     feed_.Add(pushes_.Open(), options_);
   }
-  std::optional<commands::StreamPosition> Start(uint64_t index) override {
+  // Starts the stream after the data as of log entry `index`, and returns its position. Returns nullopt if too much
+  // has changed since Follow.
+  std::optional<commands::StreamPosition> Start(uint64_t index) {
     auto position = feed_.Start(*pushes_.get(), index);
     record_.SetFlag(connection::ClientRecord::kSynchronized, position.has_value());
     return position;
   }
-  bool Resume(const commands::StreamPosition& position) override {
+  // Makes the client a replica that continues at `position`. Returns false if the backlog lacks that position.
+  bool Resume(const commands::StreamPosition& position) {
     Begin();
     const bool resumed = feed_.Resume(pushes_.Open(), position, options_);
     record_.SetFlag(connection::ClientRecord::kSynchronized, resumed);
     if (!resumed) End();
     return resumed;
   }
-  void Acknowledge(uint64_t offset) override {
+  void Acknowledge(uint64_t offset) {
     record_.acknowledged.store(offset, std::memory_order_relaxed);
   }
 
@@ -238,7 +251,7 @@ class ReplicaClient final : public commands::ReplicaView {
   ReplicationFeed& feed_;
   connection::LazyPushQueue& pushes_;
   connection::ClientRecord& record_;
-  commands::ReplicaOptions options_;
+  ReplicaOptions options_;
   bool follows_ = false;
 };
 

@@ -15,7 +15,7 @@
 namespace kiwi::commands {
 
 inline constexpr std::string_view kBansRecord = "bans";
-// `_unban position` lifts the ban that the record at this position has caused.
+// `_unban position` lifts the ban of the record at this position.
 inline constexpr std::string_view kUnbanCommand = "_unban";
 
 // Returns the call that a logged ONCE or upload wraps, or else `args`.
@@ -37,7 +37,7 @@ class Bans {
   static auto Fields(auto& b) { return std::tie(b.voided_, b.bans_); }
 
   // Bans the record's call. If it calls a script that is banned with other arguments, it bans every call of the script.
-  // The oldest ban ends if there are too many.
+  // Evicts the oldest ban if there are too many.
   void Add(std::string position, LoggedCalls calls);
   // Returns false if there is no such ban.
   bool Lift(std::string_view position);

@@ -1,7 +1,6 @@
-// The commands that act on sessions: CLIENT, WAIT, and MULTI with its relatives.
+// The commands that act on sessions: CLIENT, WAIT, WAITAOF and the transaction commands.
 
 #include <algorithm>
-#include <array>
 #include <functional>
 #include <limits>
 #include <map>
@@ -18,14 +17,26 @@
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
-#include "commands/core/tracking_view.h"
 #include "connection/client_registry.h"
+#include "pubsub/tracking.h"
 #include "request/request_path.h"
 
 namespace kiwi::commands {
 namespace {
 
 int64_t MonotonicMs(Context& ctx) { return ctx.server->clock->MonotonicNs() / 1'000'000; }
+
+// Returns false after writing an error.
+bool TimeoutMsArg(Context& ctx, std::string_view text, int64_t* timeout_ms) {
+  if (!ParseInt64(text, timeout_ms)) {
+    ctx.reply.Error("ERR timeout is not an integer or out of range");
+  } else if (*timeout_ms < 0) {
+    ctx.reply.Error("ERR timeout is negative");
+  } else {
+    return true;
+  }
+  return false;
+}
 
 // --- CLIENT LIST and CLIENT KILL ---
 
@@ -50,8 +61,8 @@ std::string_view IpOf(const ClientInfo& client) {
   return ip.starts_with('[') ? ip.substr(1, ip.size() - 2) : ip;
 }
 
-// Reads the filters of CLIENT LIST and CLIENT KILL. Of a repeated filter the last one counts, but
-// ids add up. Methods that return bool have written the error when they return false.
+// Reads the filters of CLIENT LIST and CLIENT KILL. If a filter is repeated, the last one wins, but
+// ids accumulate. Methods that return bool have written the error when they return false.
 class FilterParser {
  public:
   FilterParser(Context& ctx, bool skips_self) : ctx_(ctx), skips_self_(skips_self) {}
@@ -68,7 +79,7 @@ class FilterParser {
   }
   bool ParseIds(size_t* at, std::vector<uint64_t>* ids);
   bool ParseOption(const std::string& name, std::string_view value);
-  // These methods set `condition_` for a filter whose name is without "not-".
+  // These methods set `condition_` and ignore a "not-" prefix, which ParseOption applies.
   bool ParseSeconds(const std::string& name, std::string_view value);
   bool ParseLetters(std::string_view name, bool negated, std::string_view value);
   bool ParseDatabase(bool negated, std::string_view value);
@@ -77,7 +88,7 @@ class FilterParser {
   Context& ctx_;
   bool skips_self_;
   Condition condition_;
-  std::map<std::string, Condition> conditions_;  // The key is the filter's name.
+  std::map<std::string, Condition> conditions_;  // By filter name.
 };
 
 bool FilterParser::Parse(ClientFilter* filter) {
@@ -204,7 +215,7 @@ bool FilterParser::ParseProperty(std::string_view name, std::string_view value) 
   return Fail(kSyntaxError);
 }
 
-// Closes them; the caller's own connection, when it is among them, behind this reply.
+// Closes the matching clients and returns their number. The caller's own connection closes after the reply.
 size_t Kill(Context& ctx, const ClientFilter& filter) {
   const uint64_t self = ctx.session->id();
   if (filter.except_id != self && filter.Matches(ctx.session->Describe())) {
@@ -238,6 +249,8 @@ void ClientKill(Context& ctx) {
 
 // --- CLIENT TRACKING ---
 
+using pubsub::TrackingOptions;
+
 bool Overlap(std::string_view a, std::string_view b) {
   const size_t common = std::min(a.size(), b.size());
   return a.substr(0, common) == b.substr(0, common);
@@ -247,8 +260,8 @@ bool ClientExists(Context& ctx, uint64_t id) {
   return !ctx.server->clients->List({.ids = {id}}, MonotonicMs(ctx)).empty();
 }
 
-// Returns false, with the reply written, if the options make no sense by themselves.
-bool ParseOptions(Context& ctx, TrackingOptions* options) {
+// Returns false after writing an error. FindConflict checks the combination of the options.
+bool ParseTrackingOptions(Context& ctx, TrackingOptions* options) {
   for (size_t i = 3; i < ctx.args.size(); ++i) {
     const std::string_view option = ctx.args[i];
     const bool has_value = i + 1 < ctx.args.size();
@@ -282,7 +295,7 @@ bool ParseOptions(Context& ctx, TrackingOptions* options) {
   return true;
 }
 
-// The error for options that do not fit together, or not to those in force (null: none); empty: they do.
+// Returns an error if the options conflict with each other or with `present`, which may be null. Otherwise returns "".
 std::string FindConflict(const TrackingOptions& wanted, const TrackingOptions* present) {
   constexpr std::string_view kSwitch =
       " before disabling tracking for this client, and then re-enabling it with a different mode.";
@@ -323,9 +336,9 @@ std::string FindConflict(const TrackingOptions& wanted, const TrackingOptions* p
 }
 
 void ClientTracking(Context& ctx) {
-  TrackingView& tracking = ctx.session->tracking();
+  pubsub::ClientTracking& tracking = ctx.session->tracking();
   TrackingOptions options;
-  if (!ParseOptions(ctx, &options)) return;
+  if (!ParseTrackingOptions(ctx, &options)) return;
   if (EqualsIgnoreCase(ctx.args[2], "off")) {
     tracking.Disable();
     return ctx.reply.Ok();
@@ -339,7 +352,7 @@ void ClientTracking(Context& ctx) {
 }
 
 void ClientCaching(Context& ctx) {
-  TrackingView& tracking = ctx.session->tracking();
+  pubsub::ClientTracking& tracking = ctx.session->tracking();
   const TrackingOptions* const options = tracking.options();
   if (options == nullptr) {
     return ctx.reply.Error(
@@ -366,7 +379,7 @@ void ClientGetRedir(Context& ctx) {
 }
 
 void ClientTrackingInfo(Context& ctx) {
-  const TrackingView& tracking = ctx.session->tracking();
+  const pubsub::ClientTracking& tracking = ctx.session->tracking();
   const TrackingOptions* const options = tracking.options();
   std::vector<std::string_view> flags = {options == nullptr ? "off" : "on"};
   if (options != nullptr) {
@@ -452,10 +465,10 @@ void Reply(Context& ctx) {
     ctx.reply.Ok();
   } else if (EqualsIgnoreCase(ctx.args[2], "off")) {
     ctx.session->SetReplyMode(ReplyMode::kOff);
-    ctx.reply.Ok();  // dropped by the mode
+    ctx.reply.Ok();  // The new mode drops this reply.
   } else if (EqualsIgnoreCase(ctx.args[2], "skip")) {
     ctx.session->SetReplyMode(ReplyMode::kSkipNext);
-    ctx.reply.Ok();  // dropped by the mode
+    ctx.reply.Ok();  // The new mode drops this reply.
   } else {
     ctx.reply.Error(kSyntaxError);
   }
@@ -531,10 +544,7 @@ void Pause(Context& ctx) {
     }
   }
   int64_t timeout_ms = 0;
-  if (!ParseInt64(ctx.args[2], &timeout_ms)) {
-    return ctx.reply.Error("ERR timeout is not an integer or out of range");
-  }
-  if (timeout_ms < 0) return ctx.reply.Error("ERR timeout is negative");
+  if (!TimeoutMsArg(ctx, ctx.args[2], &timeout_ms)) return;
   const int64_t now_ms = MonotonicMs(ctx);
   if (timeout_ms > std::numeric_limits<int64_t>::max() - now_ms) {
     return ctx.reply.Error("ERR timeout is out of range");
@@ -572,7 +582,7 @@ constexpr uint32_t kOwn = kNoScript | kLoading | kStale;
 constexpr uint32_t kOwnSetting = kOwn | kCheap | kAllowBusy;
 constexpr uint32_t kOperator = kOwn | kAdmin;
 
-constexpr std::string_view kOneForEach = "O(N) where N is the number of connections";
+constexpr std::string_view kPerClient = "O(N) where N is the number of connections";
 
 constexpr CommandSpec kClientSubcommands[] = {
     Spec("caching", ClientCaching, 3, kOwnSetting, kNoKeys,
@@ -601,12 +611,12 @@ constexpr CommandSpec kClientSubcommands[] = {
           "username] [ADDR ip:port] [LADDR ip:port] [IP ip] [SKIPME (YES | NO)] [MAXAGE seconds] "
           "[IDLE seconds] [FLAGS flags] [NAME name] [LIB-NAME name] [LIB-VER version] [DB db] "
           "[CAPA capabilities])",
-          "2.4.0", kOneForEach, "Closes connections."}),
+          "2.4.0", kPerClient, "Closes connections."}),
     Spec("list", ClientList, -2, kOperator, kNoKeys,
          {"[ID client-id...] [TYPE (NORMAL | MASTER | REPLICA | PUBSUB)] [USER username] [ADDR "
           "ip:port] [LADDR ip:port] [IP ip] [SKIPME (YES | NO)] [MAXAGE seconds] [IDLE seconds] "
           "[FLAGS flags] [NAME name] [LIB-NAME name] [LIB-VER version] [DB db] [CAPA capabilities]",
-          "2.4.0", kOneForEach, "Lists the connections."},
+          "2.4.0", kPerClient, "Lists the connections."},
          {.tips = "nondeterministic_output"}),
     Spec("no-evict", Switch<&SessionView::SetNoEvict>, 3, kOwnSetting | kAdmin, kNoKeys,
          {"(ON | OFF)", "7.0.0", "O(1)", "Spares the connection when clients are evicted."}),
@@ -652,35 +662,25 @@ constexpr CommandSpec kClientCommands[] = {
 
 // --- WAIT and WAITAOF ---
 
-bool WaitTimeoutArg(Context& ctx, std::string_view text) {
-  int64_t timeout_ms = 0;
-  if (!ParseInt64(text, &timeout_ms)) {
-    ctx.reply.Error("ERR timeout is not an integer or out of range");
-  } else if (timeout_ms < 0) {
-    ctx.reply.Error("ERR timeout is negative");
-  } else {
-    return true;
-  }
-  return false;
-}
-
 // Counts the other nodes that have the connection's last write in their logs. The write was acknowledged, so these
-// and the leader are a majority. The batch runner has waited before, if the client asked for it.
+// and the leader are a majority. The batch runner does the waiting before it calls this handler.
 void Wait(Context& ctx) {
   int64_t replicas = 0;
-  if (!IntArg(ctx, ctx.args[1], &replicas) || !WaitTimeoutArg(ctx, ctx.args[2])) return;
+  int64_t timeout_ms = 0;
+  if (!IntArg(ctx, ctx.args[1], &replicas) || !TimeoutMsArg(ctx, ctx.args[2], &timeout_ms)) return;
   // A script must get the same answer on all nodes, so it counts none.
   if (ctx.script != nullptr) return ctx.reply.Integer(0);
   ctx.reply.Integer(static_cast<int64_t>(
       ctx.server->path->node.replicas().Acknowledged().With(ctx.session->last_write())));
 }
 
-// Like WAIT, but counts only logs that are on a disk, and this node's own as well.
+// Like WAIT, but counts only synced logs, and reports on this node's log too.
 void WaitAof(Context& ctx) {
   int64_t own = 0;
   int64_t replicas = 0;
+  int64_t timeout_ms = 0;
   if (!RangeArg(ctx, ctx.args[1], 0, 1, &own) || !CountArg(ctx, ctx.args[2], &replicas) ||
-      !WaitTimeoutArg(ctx, ctx.args[3])) {
+      !TimeoutMsArg(ctx, ctx.args[3], &timeout_ms)) {
     return;
   }
   bool synced_here = false;

@@ -12,8 +12,8 @@
 
 #include "base/function_ref.h"
 #include "base/status.h"
+#include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
-#include "commands/core/shared_view.h"
 #include "raft/node/entry_codec.h"
 #include "raft/node/node.h"
 

@@ -231,7 +231,7 @@ class SessionState final : public commands::SessionView {
   void Reset() override;
   bool in_transaction() const override { return multi.open || multi.executing; }
   pubsub::Subscriptions& subscriptions() override { return subscriptions_; }
-  commands::ReplicaView& replica() override { return replica_; }
+  replication::ReplicaClient& replica() override { return replica_; }
   pubsub::ClientTracking& tracking() override { return tracking_; }
 
  private:

@@ -125,7 +125,7 @@ bool IsNamed(const SentinelCall& call) {
   return false;
 }
 
-// A node that knows no leader answers no address: clients then ask another node.
+// A node that knows no leader replies with null, so that clients ask another node.
 void GetMasterAddrByName(const SentinelCall& call) {
   const ClusterState& cluster = call.cluster;
   const ClusterNode* const leader = cluster.leader();
@@ -156,7 +156,7 @@ void Master(const SentinelCall& call) {
   WriteMaster(cluster, *leader, call.reply);
 }
 
-// Writes the nodes for which `shown` returns true, each by `write`.
+// Writes the nodes for which `shown` returns true, using `write` for each.
 template <typename Shown, typename Write>
 void WriteNodes(const SentinelCall& call, Shown shown, Write write) {
   const ClusterState& cluster = call.cluster;

@@ -22,7 +22,7 @@ namespace {
 
 using commands::CommandTable;
 
-// The port may have no password, so a client can hold only little memory.
+// The port may have no password, so these limits keep a client's memory small.
 constexpr protocol::ParserLimits kRequestLimits = {
     .max_bulk_bytes = 1024, .max_multibulk = 64, .max_inline_bytes = 4096};
 constexpr size_t kSubscriptionsMax = 64;
@@ -276,8 +276,8 @@ void SentinelSession::Role(Args, Reply& reply) {
   reply.Bulk(Describe().sentinel_name);
 }
 
-// Nodes do not tell each other their Sentinel ports. Each is taken to lie as far from its node's
-// client port as this one does.
+// Nodes do not tell each other their Sentinel ports. This assumes that all nodes have the same
+// offset between their client port and their Sentinel port.
 void SentinelSession::Sentinel(Args args, Reply& reply) {
   const commands::ClusterState cluster = Describe();
   commands::AnswerSentinel(args, cluster, port() - cluster.self()->port, reply);

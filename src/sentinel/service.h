@@ -1,6 +1,6 @@
 // The Sentinel port: its sessions, and the events of the cluster that they subscribe to.
 //
-// A session has no way to the keyspace, the users, the channels or the clients of the data port.
+// A session has no access to the keyspace, the users, the channels or the clients of the data port.
 // It sees only a description of the cluster, so no command can leak data or change the server.
 #pragma once
 
@@ -26,7 +26,7 @@ namespace kiwi::sentinel {
 struct SentinelIdentity {
   int port = 0;
   int tls_port = 0;
-  std::string password_hash;  // It is empty if clients need no password.
+  std::string password_hash;  // Empty if clients need no password.
   std::string run_id;
   std::function<commands::ClusterState()> describe;
   acl::AuditLog* audit = nullptr;

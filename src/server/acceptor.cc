@@ -59,7 +59,7 @@ Status ClientPorts::Start(const PortNumbers& ports) {
 }
 
 Status ClientPorts::MoveTo(PortKind kind, int port) {
-  Listener old;  // It closes after the lock is released.
+  Listener old;  // Closes after the lock is released.
   MutexLock lock(mu_);
   if (port == ports_[kind]) return {};
   KIWI_ASSIGN_OR_RETURN(Listener fresh, ListenOnPort(kind, port));

@@ -25,7 +25,7 @@ namespace kiwi::server {
 
 enum class PortKind : uint8_t { kPlain, kTls, kSentinel, kSentinelTls };
 
-// Holds a TCP port for each kind, or 0 for none.
+// The TCP port of each kind, or 0 for none.
 struct PortNumbers {
   std::array<int, 4> ports = {};
 
@@ -51,11 +51,11 @@ class ClientPorts {
   // After an error, nothing has changed.
   Status MoveTo(PortKind kind, int port) KIWI_EXCLUDES(mu_);
   // Moves all TCP listeners to other addresses. New clients are refused for a moment, and connected
-  // ones stay. After an error, the old addresses are bound again. It must not run beside MoveTo.
+  // ones stay. After an error, the old addresses are bound again. It must not run concurrently with MoveTo.
   Status Rebind(const std::vector<std::string>& addresses) KIWI_EXCLUDES(mu_);
-  // Lets clients go on connecting to the TCP ports while the process restarts. Call it before Close.
+  // Keeps the TCP ports open while the process restarts. Call it before Close.
   void KeepAcrossExec() const KIWI_EXCLUDES(mu_);
-  // No client is accepted after it returns. Further calls do nothing.
+  // Stops accepting clients. Further calls do nothing.
   void Close() KIWI_EXCLUDES(mu_);
 
   int port(PortKind kind) const KIWI_EXCLUDES(mu_);
@@ -73,7 +73,7 @@ class ClientPorts {
   const Accept accept_;
   const std::function<bool()> accepts_;
 
-  mutable Mutex mu_;  // It is not held while a listener closes, which waits for the loop.
+  mutable Mutex mu_;  // Not held while a listener closes, because that waits for the loop.
   std::vector<std::string> bind_ KIWI_GUARDED_BY(mu_) = options_.bind;
   PortNumbers ports_ KIWI_GUARDED_BY(mu_);
   std::map<PortKind, Listener> tcp_ KIWI_GUARDED_BY(mu_);
@@ -125,7 +125,7 @@ class Acceptor {
   LoginThrottle logins_;
   request::SessionServices services_;
   std::unique_ptr<ClientPorts> ports_;
-  // The count includes clients that wait for a loop or a handshake.
+  // Includes clients that wait for a loop or a handshake.
   std::atomic<size_t> open_clients_{0};
   std::atomic<bool> protected_mode_{true};
   std::atomic<int> tcp_keepalive_s_{300};

@@ -25,8 +25,8 @@
 namespace kiwi::commands {
 namespace {
 
-// Changes of the configuration take turns. On a shard, the one whose turn it is may be waiting for the first
-// shard, so the workers that queue behind it need substitutes too.
+// Configuration changes are serialized. On a shard, the running one may wait for the first shard, so the pool must
+// also replace the workers that wait for their turn.
 std::optional<runtime::WorkerPool::LongWait> LongWaitIfSharded(Context& ctx) {
   if (!ctx.keyspace.slots().sharded() || request::ThreadMayBlock() == MayBlock::kNo)
     return std::nullopt;

@@ -11,7 +11,7 @@ namespace kiwi::server {
 
 struct Components;
 
-// The work runs on one net loop. Any thread may pause the housekeeping, or ask for that.
+// The work runs on one net loop. Any thread may pause the housekeeping, or check whether it is paused.
 class Cron {
  public:
   explicit Cron(Components* parts);

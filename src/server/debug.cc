@@ -233,7 +233,7 @@ void DebugLog(Context& ctx) {
 
 void Error(Context& ctx) { ctx.reply.Error(ctx.args[2]); }
 
-// The fields of Redis's answer that exist here: no two keys share a value.
+// Replies with those of Redis's fields that apply to Kiwi. Keys never share a value, so refcount is 1.
 void DescribeObject(Context& ctx) {
   std::string text;
   ctx.server->keyspace->Read(ctx.db.index(), StripesOf(ctx.args.subspan(2)), [&](Db& db) {
@@ -273,10 +273,10 @@ void DigestValue(Context& ctx) {
 struct Population {
   int64_t count = 0;
   std::string_view prefix = "key";
-  int64_t value_bytes = -1;  // -1: as long as "value:<n>"
+  int64_t value_bytes = -1;  // -1 keeps the length of "value:<n>".
 };
 
-// Writes keys [begin, end) that do not exist yet, in served slots. False: it cannot be done here.
+// Writes the missing keys of [begin, end) whose slots this node serves. Returns false after writing an error.
 bool PopulateChunk(Context& ctx, const Population& population, int64_t begin, int64_t end) {
   std::vector<std::string> strings;
   strings.reserve(static_cast<size_t>(end - begin) * 2);
@@ -316,7 +316,7 @@ void Populate(Context& ctx) {
       !RangeArg(ctx, ctx.args[4], 0, MaxStringBytes(ctx), &population.value_bytes)) {
     return;
   }
-  // A chunk is one write: its size bounds what a log entry takes.
+  // Each chunk is one write, so this bounds the size of a log entry.
   constexpr int64_t kChunkBytes = 1 << 20;
   const int64_t chunk = std::clamp<int64_t>(
       kChunkBytes / (64 + std::max<int64_t>(0, population.value_bytes)), 1, 4096);
@@ -326,8 +326,7 @@ void Populate(Context& ctx) {
   ctx.reply.Ok();
 }
 
-// Blocks of lists are bounded by their own size, so that there is no such threshold to set: for the sake of
-// Redis's own tests.
+// Kiwi's lists have no such threshold. Redis's tests set it, so the command only checks its argument.
 void QuicklistPackedThreshold(Context& ctx) {
   uint64_t bytes = 0;
   if (!ParseMemorySize(ctx.args[2], &bytes) || bytes >= uint64_t{1} << 32) {
@@ -352,7 +351,7 @@ Status ReloadCheckpoint(server::Components& parts) {
   return status;
 }
 
-// There is no append-only file: both commands load what a checkpoint has kept.
+// Serves RELOAD and LOADAOF, because Kiwi has no append-only file.
 void Reload(Context& ctx) {
   const Status status = ReloadCheckpoint(*ctx.server->components);
   if (!status.ok()) return ctx.reply.Error("ERR cannot reload: " + std::string(status.message()));
@@ -410,8 +409,8 @@ void DebugHelp(Context& ctx) {
 
 struct DebugCommand {
   std::string_view name;
-  int args_min;  // of the whole command
-  int args_max;  // -1: no bound
+  int args_min;  // Counts DEBUG and the subcommand too.
+  int args_max;  // -1 for no limit.
   Handler handler;
 };
 

@@ -6,8 +6,8 @@
 
 namespace kiwi::commands {
 
-// Each family has one row: ROW(Name) stands for NameCommands(), which a file of its own defines. COMMAND LIST
-// answers in this order.
+// ROW(Name) stands for the function NameCommands(), which the family's file defines. COMMAND LIST replies in this
+// order.
 #define KIWI_FAMILIES(ROW) \
   ROW(String)              \
   ROW(Hash)                \

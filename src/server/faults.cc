@@ -20,16 +20,16 @@
 namespace kiwi::server {
 namespace {
 
-// Stops the whole process for so long, as an overloaded machine would. A child wakes it up: nothing
-// in this process can.
+// Stops the whole process for `ms`, as an overloaded machine would. A stopped process cannot wake
+// itself, so a child does.
 Status PauseProcess(int64_t ms) {
   const pid_t self = getpid();
   const timespec pause{.tv_sec = ms / 1000, .tv_nsec = ms % 1000 * 1'000'000};
   const pid_t child = fork();
   if (child < 0) return {StatusCode::kIo, "cannot fork"};
   if (child == 0) {
-    // Only what is safe in the child of many threads. It holds nothing open: neither the data
-    // directory's lock nor a port may outlive its parent.
+    // The parent has threads, so only async-signal-safe calls are allowed here. The child closes all
+    // descriptors, because neither the data directory's lock nor a port may outlive the parent.
     close_range(0, UINT_MAX, 0);
     kill(self, SIGSTOP);
     nanosleep(&pause, nullptr);
@@ -102,7 +102,7 @@ Result<uint64_t> Faults::Inject(const FaultOrder& given) {
   order.from = order.to = options_.node;
   const uint64_t id = links_.TakeId();
   if (order.kind == "crash" || order.kind == "pause") {
-    LogBegin(id, order);  // before it happens: the process does not log meanwhile
+    LogBegin(id, order);  // A dead or stopped process cannot log, so this comes first.
     if (order.kind == "crash") Crash();
     const Status paused = PauseProcess(order.amount);
     LogEnd(id, order);
@@ -111,7 +111,7 @@ Result<uint64_t> Faults::Inject(const FaultOrder& given) {
   }
   MutexLock lock(mu_);
   KIWI_RETURN_IF_ERROR(SetNodeFault(order, true));
-  // A new one of its kind takes the place of the old one.
+  // The new fault replaces an active one of the same kind.
   std::erase_if(active_, [&](const Entry& e) {
     if (e.fault.order.kind != order.kind) return false;
     LogEnd(e.fault.id, e.fault.order);
@@ -208,7 +208,7 @@ void Faults::End(const Entry& entry) {
   }
   LogEnd(entry.fault.id, order);
   const Status ended = SetNodeFault(order, false);
-  KIWI_CHECK(ended.ok(), "what was begun can be ended");
+  KIWI_CHECK(ended.ok(), "an active fault can always be ended");
 }
 
 bool Faults::Clear(uint64_t id) {
@@ -230,14 +230,6 @@ size_t Faults::ClearAll() {
   return count;
 }
 
-std::vector<FaultEvent> Faults::Events() const {
-  std::vector<FaultEvent> events;
-  for (fault::LinkFaultEvent& event : links_.Events()) {
-    events.push_back({event.wall_ms, std::move(event.what), event.from, event.to});
-  }
-  return events;
-}
-
 }  // namespace kiwi::server
 
 namespace kiwi::commands {
@@ -245,8 +237,8 @@ namespace {
 
 struct FaultKind {
   std::string_view name;
-  bool link;              // takes from, to and probability
-  std::string_view unit;  // of the amount; empty: there is none
+  bool link;              // Accepts FROM, TO and PROBABILITY.
+  std::string_view unit;  // Empty if the fault takes no amount.
   int64_t min = 0;
   int64_t max = 0;
 };
@@ -267,13 +259,13 @@ constexpr FaultKind kKinds[] = {
     {"clock-drift", false, "percent", -90, 900},
 };
 
-void ReplyStatus(Context& ctx, const ::kiwi::Status& status) {
+void ReplyStatus(Context& ctx, const Status& status) {
   if (status.ok()) return ctx.reply.Ok();
   ctx.reply.Error("ERR " + std::string(status.message()));
 }
 
-// Null: the error is written.
-server::Faults* FaultsOf(Context& ctx) {
+// Returns null after writing an error.
+server::Faults* RequireFaults(Context& ctx) {
   server::Faults* const faults = ctx.server->faults;
   if (faults == nullptr) {
     ctx.reply.Error(
@@ -294,7 +286,7 @@ bool NodeArg(std::string_view text, uint64_t* id) {
   return true;
 }
 
-// One word or pair from `at` on; moves `at` behind it. False: it makes no sense.
+// Parses the amount or the option at `*at`, and advances `*at` past it. Returns false if it is invalid.
 bool ParseWord(Args args, const FaultKind& kind, size_t* at, server::FaultOrder* order) {
   const auto amount = [&](std::string_view text) {
     return !kind.unit.empty() && ParseInt64(text, &order->amount) && order->amount >= kind.min &&
@@ -319,7 +311,7 @@ bool ParseWord(Args args, const FaultKind& kind, size_t* at, server::FaultOrder*
 }
 
 void Inject(Context& ctx) {
-  server::Faults* const faults = FaultsOf(ctx);
+  server::Faults* const faults = RequireFaults(ctx);
   if (faults == nullptr) return;
   const auto* const kind =
       std::find_if(std::begin(kKinds), std::end(kKinds),
@@ -351,29 +343,29 @@ void ReplyNode(Context& ctx, std::string_view name, uint64_t id) {
 }
 
 void FaultList(Context& ctx) {
-  server::Faults* const faults = FaultsOf(ctx);
+  server::Faults* const faults = RequireFaults(ctx);
   if (faults == nullptr) return;
   const std::vector<server::ActiveFault> active = faults->List();
   ctx.reply.Array(active.size());
-  for (const server::ActiveFault& fault : active) {
+  for (const server::ActiveFault& each : active) {
     ctx.reply.Map(7);
     ctx.reply.Bulk("id");
-    ctx.reply.Integer(static_cast<int64_t>(fault.id));
+    ctx.reply.Integer(static_cast<int64_t>(each.id));
     ctx.reply.Bulk("kind");
-    ctx.reply.Bulk(fault.order.kind);
-    ReplyNode(ctx, "from", fault.order.from);
-    ReplyNode(ctx, "to", fault.order.to);
+    ctx.reply.Bulk(each.order.kind);
+    ReplyNode(ctx, "from", each.order.from);
+    ReplyNode(ctx, "to", each.order.to);
     ctx.reply.Bulk("probability");
-    ctx.reply.Double(fault.order.probability);
+    ctx.reply.Double(each.order.probability);
     ctx.reply.Bulk("amount");
-    ctx.reply.Integer(fault.order.amount);
+    ctx.reply.Integer(each.order.amount);
     ctx.reply.Bulk("hits");
-    ctx.reply.Integer(static_cast<int64_t>(fault.hits));
+    ctx.reply.Integer(static_cast<int64_t>(each.hits));
   }
 }
 
 void Clear(Context& ctx) {
-  server::Faults* const faults = FaultsOf(ctx);
+  server::Faults* const faults = RequireFaults(ctx);
   if (faults == nullptr) return;
   if (ctx.args.size() > 2) return ReplyArityError(ctx, "fault.clear");
   if (ctx.args.size() == 1 || EqualsIgnoreCase(ctx.args[1], "all")) {
@@ -385,12 +377,12 @@ void Clear(Context& ctx) {
 }
 
 void FaultLog(Context& ctx) {
-  server::Faults* const faults = FaultsOf(ctx);
+  server::Faults* const faults = RequireFaults(ctx);
   if (faults == nullptr) return;
   if (ctx.args.size() > 2) return ReplyArityError(ctx, "fault.log");
   int64_t count = 100;
   if (ctx.args.size() == 2 && !RangeArg(ctx, ctx.args[1], 0, 1 << 20, &count)) return;
-  std::vector<server::FaultEvent> events = faults->Events();
+  const std::vector<fault::LinkFaultEvent> events = faults->links().Events();
   const size_t shown = std::min(events.size(), static_cast<size_t>(count));
   ctx.reply.Array(shown);
   for (size_t i = events.size() - shown; i < events.size(); ++i) {
@@ -405,7 +397,7 @@ void FaultLog(Context& ctx) {
 }
 
 void Disk(Context& ctx) {
-  server::Faults* const faults = FaultsOf(ctx);
+  server::Faults* const faults = RequireFaults(ctx);
   if (faults != nullptr) ReplyStatus(ctx, faults->SetDisk(ctx.args[1], ctx.args[2]));
 }
 

@@ -1,5 +1,5 @@
-// Every fault that tests inject into this process, behind the FAULT commands. Made at start-up when
-// fault.enabled says so, and outlives whatever it breaks.
+// Injects faults into this process for tests, on behalf of the FAULT commands. The object exists only if fault.enabled
+// is set at startup, and outlives everything that it disturbs.
 #pragma once
 
 #include <map>
@@ -16,32 +16,26 @@
 namespace kiwi::server {
 
 struct FaultOptions {
-  uint64_t node = 0;         // this one
-  bool fault_fs = true;      // a layer that can fail is to be put under the backends
-  double probability = 1.0;  // of a fault of links that names none
-  std::map<std::string, int64_t> amounts = {};  // by kind, likewise
+  uint64_t node = 0;         // This node's id.
+  bool fault_fs = true;      // Puts a FaultInjectionFs under the storage backends.
+  double probability = 1.0;  // The default for link faults.
+  std::map<std::string, int64_t> amounts = {};  // The default amount of each kind.
 };
 
 struct FaultOrder {
-  std::string kind;          // of the table, in lower case
-  uint64_t from = 0;         // of a link: node ids; 0: any. Else this node's, once it is injected
-  uint64_t to = 0;           //
-  double probability = 1.0;  // of a link, of each message
-  int64_t amount = 0;        // in the kind's unit: milliseconds, percent or bytes
+  std::string kind;  // In lower case.
+  // The node ids at the ends of a link, or 0 for any. Inject sets both to this node's id for other faults.
+  uint64_t from = 0;
+  uint64_t to = 0;
+  double probability = 1.0;  // The chance that a link fault hits a message.
+  int64_t amount = 0;        // In the kind's unit: milliseconds, percent or bytes.
   bool names_all = false;    // An end of the link was given as "*".
 };
 
 struct ActiveFault {
   uint64_t id = 0;
   FaultOrder order;
-  uint64_t hits = 0;  // of a link: messages it has met
-};
-
-struct FaultEvent {
-  int64_t wall_ms = 0;
-  std::string what;
-  uint64_t from = 0;
-  uint64_t to = 0;
+  uint64_t hits = 0;  // The number of messages that a link fault has hit.
 };
 
 // The class is thread-safe.
@@ -51,36 +45,35 @@ class Faults {
 
   Clock& clock() { return clock_; }
   fault::LinkFaults& links() { return links_; }
-  storage::FaultInjectionFs* fault_fs() { return fault_fs_.get(); }  // may be null
+  storage::FaultInjectionFs* fault_fs() { return fault_fs_.get(); }  // May be null.
 
-  // What stands for what an order leaves out: the configuration's.
+  // Return the configured values for arguments that FAULT.INJECT omits.
   int64_t DefaultAmount(std::string_view kind) const;
   double DefaultProbability() const { return options_.probability; }
-  // The fault's id, never used again. kUnavailable: it needs the FaultInjectionFs; kBusy: too many;
-  // kInvalidArgument: it names links of other nodes.
-  // "pause" returns once the process runs again; "crash" does not.
+  // Starts a fault and returns its id, which is never reused. Returns kUnavailable if the fault needs the
+  // FaultInjectionFs, kBusy if too many are active, and kInvalidArgument for a link between other nodes.
+  // "pause" returns once the process runs again; "crash" never returns.
   Result<uint64_t> Inject(const FaultOrder& given);
-  // FAULT.DISK, by the names of storage::FileFaults::Set. kUnavailable: it needs the FaultInjectionFs.
+  // Calls storage::FileFaults::Set for FAULT.DISK. Returns kUnavailable without a FaultInjectionFs.
   Status SetDisk(std::string_view fault, std::string_view value);
+  // Returns the active faults, sorted by id.
   std::vector<ActiveFault> List() const;
-  // ascending by id
+  // Returns false if there is no such fault.
   bool Clear(uint64_t id);
-  // false: no such fault
+  // Ends all faults, including those of FAULT.DISK. Returns the number of those that List showed.
   size_t ClearAll();
-  // those of FAULT.DISK as well
-  std::vector<FaultEvent> Events() const;
 
  private:
   struct Entry {
     ActiveFault fault;
-    bool link = false;  // a rule of links_, with the same id
+    bool link = false;  // links_ has a rule with the same id.
   };
 
   Result<uint64_t> InjectLink(const FaultOrder& order, fault::LinkFaultKind kind)
       KIWI_EXCLUDES(mu_);
-  // Begins a fault of the node, or ends it.
+  // Starts or ends a clock or disk fault.
   Status SetNodeFault(const FaultOrder& order, bool on);
-  // Tell of a fault of the node, in the log and in FAULT.LOG.
+  // Record a fault other than a link fault in the server's log and in FAULT.LOG.
   void LogBegin(uint64_t id, const FaultOrder& order);
   void LogEnd(uint64_t id, const FaultOrder& order);
   void End(const Entry& entry);

@@ -26,7 +26,7 @@ class LoopDriver {
   void SetUp(net::Loop& loop);
 
  private:
-  // Executes queued requests and applies at the end of an iteration, before the loop writes any
+  // Executes queued requests and apply tasks at the end of an iteration, before the loop writes any
   // output. Returns true if work is left.
   bool Drain(net::Loop& loop);
 
@@ -45,7 +45,7 @@ class ApplyDispatcher {
   ApplyDispatcher(raft::Node* node, request::Dispatcher* dispatcher, net::LoopPool* loops,
                   runtime::PriorityChannel* channel);
 
-  // Queues an apply. A net loop may run it if it is `fast` and inline execution is on. Otherwise
+  // Queues an apply task. A net loop may run it if it is `fast` and inline execution is on. Otherwise
   // only a worker may.
   void Schedule(bool fast);
 

@@ -69,15 +69,15 @@ runtime::Observation PoolAutoscaler::Observe() {
     o.loop_delay_sum_us += delay_us;
     response_us = std::max(response_us, state.TakeResponseUs());
   });
-  // While nothing comes back, what was seen last holds as long as anything is under way.
+  // Without a new response, keep the last response time for as long as requests are in flight.
   if (response_us < 0) response_us = sources_.dispatcher->under_way() > 0 ? responded_us_ : 0;
   responded_us_ = response_us;
   o.storage_threads = sources_.workers->size();
-  // What a loop drains itself at the end of its iteration waits for no worker.
+  // Tasks that a loop executes inline do not wait for a worker.
   o.storage_queued = sources_.dispatcher->inline_execution() ? sources_.channel->worker_only_depth()
                                                              : sources_.channel->total_depth();
-  // While a disk stalls, or each worker runs something long, nothing comes back: how long that has been
-  // so is the response time so far.
+  // No task finishes while the disk stalls or all workers run long commands. The duration of that stall
+  // then counts as the response time.
   const uint64_t tasks_run = sources_.workers->tasks_run();
   if (o.storage_queued == 0 || tasks_run != tasks_run_) stuck_since_ms_ = o.now_ms;
   tasks_run_ = tasks_run;

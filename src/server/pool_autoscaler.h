@@ -1,5 +1,5 @@
-// Makes both pools breathe: looks at queues and delays every few milliseconds, asks the scaler
-// (runtime/scaler.h), and resizes. Has a thread of its own, because resizing may wait for threads.
+// Resizes the pools of net loops and workers. Every few milliseconds it samples queues and delays, and asks the scaler
+// (runtime/scaler.h). It has its own thread, because resizing may wait for other threads.
 #pragma once
 
 #include <array>
@@ -20,27 +20,27 @@
 namespace kiwi::server {
 
 struct AutoscalerOptions {
-  bool enabled = true;  // no: the pools keep their sizes, within minimum and maximum
+  bool enabled = true;  // If false, the pools are resized only to stay within their bounds.
   runtime::ScalerOptions scaler;
 };
 
-// What it saw and decided last, and what came of it.
+// The autoscaler's latest observations and decisions.
 struct AutoscalerStatus {
   AutoscalerOptions options;
   runtime::Observation seen;
   runtime::ScalerDecision decided;
-  std::deque<runtime::ResizeRecord> network_resizes;  // the latest last
+  std::deque<runtime::ResizeRecord> network_resizes;  // Oldest first.
   std::deque<runtime::ResizeRecord> storage_resizes;
   runtime::ResizeTotals network_totals;
   runtime::ResizeTotals storage_totals;
-  int64_t network_cooldown_ms = 0;  // so much longer it does not grow, after a failed growth
+  int64_t network_cooldown_ms = 0;  // The remaining pause after a failed growth.
   int64_t storage_cooldown_ms = 0;
 };
 
 // Thread-safe.
 class PoolAutoscaler {
  public:
-  // All outlive it, between Start and Stop.
+  // The pointers must be valid from Start to Stop.
   struct Sources {
     net::LoopPool* loops = nullptr;
     runtime::WorkerPool* workers = nullptr;
@@ -54,7 +54,7 @@ class PoolAutoscaler {
 
   explicit PoolAutoscaler(const AutoscalerOptions& options);
 
-  // The pools run, at their minimum or above.
+  // The pools must be running, at their minimum size or above.
   Status Start(const Sources& sources);
   void Stop() { thread_.Stop(); }
   // Bounds take effect at once.
@@ -68,16 +68,16 @@ class PoolAutoscaler {
   runtime::ScalerDecision Decide() KIWI_REQUIRES(mu_);
   void Resize(const runtime::ScalerDecision& decision);
 
-  Sources sources_;  // fixed by Start
+  Sources sources_;  // Constant after Start.
 
   mutable Mutex mu_;
   AutoscalerOptions options_ KIWI_GUARDED_BY(mu_);
   runtime::Scaler scaler_ KIWI_GUARDED_BY(mu_);
   runtime::Observation seen_ KIWI_GUARDED_BY(mu_);
   runtime::ScalerDecision decided_ KIWI_GUARDED_BY(mu_);
-  int64_t responded_us_ KIWI_GUARDED_BY(mu_) = 0;  // what came back last
-  uint64_t tasks_run_ KIWI_GUARDED_BY(mu_) = 0;    // by the workers, as last seen
-  // When the last task ended, or none waited.
+  int64_t responded_us_ KIWI_GUARDED_BY(mu_) = 0;  // The last response time.
+  uint64_t tasks_run_ KIWI_GUARDED_BY(mu_) = 0;    // The workers' total at the last sample.
+  // The last time at which a task finished or the queue was empty.
   int64_t stuck_since_ms_ KIWI_GUARDED_BY(mu_) = 0;
   ServiceThread thread_;  // Comes last, because it uses the other fields.
 };

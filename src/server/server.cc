@@ -22,7 +22,7 @@ bool HasOtherVoters(Components& parts) {
   return parts.engine->node().membership().voters.size() > 1;
 }
 
-// A restart is no outage: until a member of a shard has heard from its group, clients wait in the backlog.
+// Until a restarted member of a shard has heard from its cluster, clients wait in the backlog instead of failing.
 bool AcceptsClients(Components& parts, int64_t started_ns) {
   const bool awaits_check_in =
       !parts.client_gate.checked_in() && parts.client_gate.state() == identity::State::kWaiting &&
@@ -31,7 +31,7 @@ bool AcceptsClients(Components& parts, int64_t started_ns) {
 }
 
 // Cluster clients learn of a handover only by MOVED, and fail the commands that a closed connection leaves unanswered.
-// So a node that has stepped down goes on redirecting until they have left.
+// So a node that has stepped down keeps redirecting until they have left.
 void AwaitQuiet(Components& parts, int64_t deadline_ns) {
   if (!parts.options.cluster_enabled || !HasOtherVoters(parts)) return;
   deadline_ns = std::min(deadline_ns, parts.clock->MonotonicNs() + kRedirectNsMax);
@@ -83,7 +83,7 @@ void Server::FollowUsers() {
   parts_.users.SetOnChanged([this](const acl::AclUser& user, const acl::AclUser* now) {
     parts_.pubsub.OnUserChanged();
     const int64_t now_ms = parts_.clock->MonotonicNs() / 1'000'000;
-    // A listener sends no further command at which its provisional login could be checked again.
+    // A subscriber sends no further command, so its provisional login would never be checked again.
     if (now != nullptr && now->digest != user.digest && !now->open()) {
       const auto confirmed = [](uint64_t, const connection::ClientRecord& client) {
         return !client.Has(connection::ClientRecord::kUnconfirmedAccess);
@@ -91,7 +91,7 @@ void Server::FollowUsers() {
       parts_.registry.CloseUser(user.name, confirmed, now_ms);
     }
     if (now != nullptr && now->permissions.unrestricted()) return;
-    // A deleted user loses all connections, and a changed one those with a forbidden subscription.
+    // Close all connections of a deleted user. For a changed user, close those with a forbidden subscription.
     pubsub::Channels::Queues forbidden;
     if (now != nullptr) {
       forbidden =
@@ -124,7 +124,7 @@ Status Server::StartComponents() {
 
   net::Loop& first = parts_.loops.Prepare();
   parts_.cron.Attach(first);
-  // Binding comes first, so that a port in use costs no replay. Accepting starts with the loops.
+  // Bind first, so that a port in use fails before the replay. Accepting starts with the loops.
   KIWI_RETURN_IF_ERROR(parts_.acceptor.Listen(
       &first, parts_.options.listener, parts_.options.ports,
       [this, since_ns = int64_t{0}]() mutable {

@@ -1,5 +1,5 @@
-// CLUSTER and related commands: each Raft cluster looks like one shard of a Redis Cluster. The shape follows from the
-// Raft memberships and the directory of shards, so commands that would change it name the right way instead.
+// CLUSTER and related commands: each Raft cluster looks like one shard of a Redis Cluster. The topology follows from
+// the Raft memberships and the directory of shards, so subcommands that would change it name the command to use instead.
 
 #include <algorithm>
 #include <cstdint>
@@ -35,22 +35,40 @@ namespace {
 
 constexpr std::string_view kClusterDisabled = "ERR This instance has cluster support disabled";
 
-// Returns false, with the error written, if `text` is not the number of a slot.
+// Returns false after writing an error, unless cluster-enabled is set.
+bool Enabled(Context& ctx) {
+  // An applied script has no server, so it uses the mode of the node that admitted it.
+  if (ctx.server == nullptr ? ctx.script->admission.cluster_mode : ctx.server->cluster_enabled)
+    return true;
+  ctx.reply.Error(kClusterDisabled);
+  return false;
+}
+
+Status BadArgument(std::string text) { return {StatusCode::kInvalidArgument, std::move(text)}; }
+
+Result<uint16_t> ParseSlotNumber(std::string_view text) {
+  int64_t slot = 0;
+  if (!ParseInt64(text, &slot) || slot < 0 || slot >= kSlotCount)
+    return BadArgument("Invalid or out of range slot");
+  return static_cast<uint16_t>(slot);
+}
+
+// Returns false after writing an error if `text` is not a slot number.
 bool HashSlotArg(Context& ctx, std::string_view text, uint16_t* slot) {
-  int64_t number = 0;
-  if (!ParseInt64(text, &number) || number < 0 || number >= kSlotCount) {
-    ctx.reply.Error("ERR Invalid or out of range slot");
-    return false;
+  const Result<uint16_t> parsed = ParseSlotNumber(text);
+  if (parsed.ok()) {
+    *slot = *parsed;
+  } else {
+    ReplyShardStatus(ctx.reply, parsed.status());
   }
-  *slot = static_cast<uint16_t>(number);
-  return true;
+  return parsed.ok();
 }
 
 // --- CLUSTERSCAN ---
 //
-// Without shards it has the cursors of SCAN. With shards a cursor is "<order>-{<tag>}-<position>", as in
-// Valkey. The tag hashes to the slot at which the walk goes on, so the cursor is routed like a key. Each
-// shard has its own order of keys. If the slot has moved, the walk begins that slot again.
+// Without shards, the cursors are those of SCAN. With shards a cursor is "<order>-{<tag>}-<position>", as in
+// Valkey. The tag hashes to the slot at which the scan continues, so the cursor is routed like a key. Each
+// shard has its own order of keys. If the slot has moved, the scan restarts that slot.
 
 constexpr std::string_view kInvalidClusterCursor = "ERR Invalid cursor";
 constexpr std::string_view kEndOfWalk = "0";
@@ -61,8 +79,8 @@ struct ClusterScanOptions {
 };
 
 struct ClusterCursor {
-  uint32_t slot = 0;      // It is kSlotCount at the end.
-  uint64_t position = 0;  // This cursor of Db::Scan is 0 at the start of the slot.
+  uint32_t slot = 0;      // kSlotCount at the end.
+  uint64_t position = 0;  // The cursor of Db::Scan; 0 at the start of the slot.
 };
 
 // Returns the lowest number whose decimal text hashes to `slot`.
@@ -103,7 +121,7 @@ std::optional<ClusterCursor> ParseClusterCursor(const keyspace::Keyspace& keyspa
   return cursor;
 }
 
-// Returns the slot of all keys that match `pattern`, if its literal beginning decides that.
+// Returns the slot of all keys that match `pattern`, if its literal prefix determines the slot.
 std::optional<uint16_t> SlotOfPattern(std::string_view pattern) {
   const std::string_view literal = pattern.substr(0, pattern.find_first_of("*?[\\"));
   if (literal.size() == pattern.size()) return KeySlot(pattern);
@@ -136,13 +154,13 @@ bool ParseClusterScanOptions(Context& ctx, ClusterScanOptions* options) {
 }
 
 // Collects one page of keys of the wanted type, and returns the next cursor. The page ends before the
-// first slot that is hidden here, and behind `last_slot` at the latest.
+// first slot that is hidden here, and after `last_slot` at the latest.
 ClusterCursor ReadClusterPage(Context& ctx, const ScanOptions& options, ClusterCursor cursor,
                               uint32_t last_slot, std::vector<std::string_view>* keys) {
   const size_t count = std::min(options.count, kMaxStepsAtOnce);
   SpendOnWalk(ctx, count);
   size_t visited = 0;
-  uint64_t stored = 0;  // This includes expired keys, which take time as well.
+  uint64_t stored = 0;  // Includes expired keys, which also take time to visit.
   const auto visit = [&](const keyspace::Object& object) {
     ++visited;
     if (!options.type || options.type == object.type()) keys->push_back(object.key());
@@ -201,7 +219,7 @@ void ScanShard(Context& ctx, const ClusterScanOptions& options) {
     WriteClusterPage(FormatClusterCursor(ctx.keyspace, {.slot = slot}), {}, ctx.reply);
   };
   if (options.pattern_slot && options.pattern_slot != only) return go_to(kSlotCount);
-  // A walk that has begun before the cluster had shards has a number as its cursor. It begins again.
+  // A numeric cursor dates from before the cluster had shards, so the scan restarts.
   if (uint64_t number = 0; ParseUint64(ctx.args[1], &number)) return go_to(only.value_or(0));
 
   const std::optional<ClusterCursor> cursor = ParseClusterCursor(ctx.keyspace, ctx.args[1]);
@@ -216,9 +234,9 @@ void ScanShard(Context& ctx, const ClusterScanOptions& options) {
 }
 
 // The caller holds all stripes.
-void ReplyClusterScan(Context& ctx) {
+void ClusterScan(Context& ctx) {
   ClusterScanOptions options;
-  if (!ParseClusterScanOptions(ctx, &options)) return;
+  if (!Enabled(ctx) || !ParseClusterScanOptions(ctx, &options)) return;
   if (ctx.keyspace.slots().sharded()) return ScanShard(ctx, options);
   if (!ParseUint64(ctx.args[1], &options.scan.cursor))
     return ctx.reply.Error(kInvalidClusterCursor);
@@ -227,7 +245,7 @@ void ReplyClusterScan(Context& ctx) {
 
 // --- CLUSTER SLOT-STATS ---
 //
-// It holds one stripe at a time, so the figures are not those of one moment.
+// The command locks one stripe at a time, so its numbers are not a consistent snapshot.
 
 struct SlotUsage {
   uint16_t slot = 0;
@@ -249,7 +267,7 @@ constexpr SlotMetric kSlotMetrics[] = {{"key-count", &SlotUsage::keys},
                                        {"network-bytes-in", &SlotUsage::bytes_in},
                                        {"network-bytes-out", &SlotUsage::bytes_out}};
 
-// The table has an element for each slot, or none if cluster-slot-stats-enabled is off.
+// One element for each slot. Empty if cluster-slot-stats-enabled is off.
 using TrafficTable = std::vector<SlotTraffic>;
 
 std::span<const SlotMetric> AvailableMetrics(const TrafficTable& traffic) {
@@ -347,7 +365,8 @@ void ReplyOrderedStats(Context& ctx) {
   WriteSlotUsages(usages, metrics, ctx.reply);
 }
 
-void ReplySlotStats(Context& ctx) {
+void SlotStats(Context& ctx) {
+  if (!Enabled(ctx)) return;
   if (EqualsIgnoreCase(ctx.args[2], "orderby")) return ReplyOrderedStats(ctx);
   if (EqualsIgnoreCase(ctx.args[2], "slotsrange") && ctx.args.size() == 5) {
     return ReplyStatsOfRange(ctx);
@@ -361,21 +380,12 @@ using shard::Migration;
 using shard::Phase;
 using shard::SlotSet;
 
-Status BadArgument(std::string text) { return {StatusCode::kInvalidArgument, std::move(text)}; }
-
 // Returns null, after writing an error, if this node cannot be part of a shard.
 shard::Migrator* RequireMigrations(Context& ctx) {
   if (ctx.server->sharding != nullptr) return &ctx.server->sharding->migrator();
   ctx.reply.Error(ctx.server->cluster_enabled ? "ERR This cluster has no shards."
                                               : kClusterDisabled);
   return nullptr;
-}
-
-Result<uint16_t> ParseSlotNumber(std::string_view text) {
-  int64_t slot = 0;
-  if (!ParseInt64(text, &slot) || slot < 0 || slot >= kSlotCount)
-    return BadArgument("Invalid or out of range slot");
-  return static_cast<uint16_t>(slot);
 }
 
 // Takes `SLOTSRANGE first last [first last ...]` from the start of `*args`.
@@ -489,18 +499,7 @@ void CancelSlotMigrations(Context& ctx) {
     ReplyShardStatus(ctx.reply, migrations->Cancel());
 }
 
-// --- CLUSTER ---
-
-// Returns false, with the error written, unless cluster-enabled is set.
-bool Enabled(Context& ctx) {
-  // A script that is applied has no server to ask, and follows the node that admitted it.
-  if (ctx.server == nullptr ? ctx.script->admission.cluster_mode : ctx.server->cluster_enabled)
-    return true;
-  ctx.reply.Error(kClusterDisabled);
-  return false;
-}
-
-// --- the shape ---
+// --- topology ---
 
 ClusterTopology TopologyFor(Context& ctx, bool tls) {
   const ClusterState own = ctx.server->describe_cluster();
@@ -624,15 +623,7 @@ void GetKeysInSlot(Context& ctx) {
   for (const std::string& key : keys) ctx.reply.Bulk(key);
 }
 
-void SlotStats(Context& ctx) {
-  if (Enabled(ctx)) ReplySlotStats(ctx);
-}
-
-void ClusterScan(Context& ctx) {
-  if (Enabled(ctx)) ReplyClusterScan(ctx);
-}
-
-// --- what an operator does by other commands ---
+// --- subcommands that Kiwi replaces ---
 
 void Refuse(Context& ctx, std::string_view instead) {
   if (Enabled(ctx)) ctx.reply.Error("ERR " + std::string(instead));
@@ -669,7 +660,7 @@ void ReadWrite(Context& ctx) {
   ctx.reply.Ok();
 }
 
-// Slots move atomically, so no client is ever told to ask.
+// Slots move atomically, so no client ever gets an ASK redirect.
 void Asking(Context& ctx) {
   if (Enabled(ctx)) ctx.reply.Ok();
 }

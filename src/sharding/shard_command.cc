@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <memory>
 #include <optional>
-#include <span>
 #include <string>
 #include <vector>
 
@@ -38,23 +37,23 @@ bool ShardAndWordArgs(Context& ctx, std::string_view word, shard::ShardId* id, b
   return ShardIdArg(ctx, ctx.args[2], id);
 }
 
-// Returns null, with the error written, on a node that cannot be part of a shard.
-shard::DirectoryService* ShardsOf(Context& ctx) {
+// Returns null after writing an error if this node cannot be part of a shard.
+shard::DirectoryService* RequireDirectory(Context& ctx) {
   if (ctx.server->sharding != nullptr) return &ctx.server->sharding->directory();
   ctx.reply.Error("ERR This node cannot be part of a shard: set cluster-enabled and raft.port");
   return nullptr;
 }
 
-// Passes the order on, and replies with OK or the error.
-void OrderShards(Context& ctx, const shard::ShardOrder& order) {
-  if (shard::DirectoryService* const shards = ShardsOf(ctx))
+// Sends the order to the first shard, and replies with OK or the error.
+void SubmitOrder(Context& ctx, const shard::ShardOrder& order) {
+  if (shard::DirectoryService* const shards = RequireDirectory(ctx))
     ReplyShardStatus(ctx.reply, shards->Order(order).status());
 }
 
 // --- changes ---
 
 void ShardAdd(Context& ctx) {
-  shard::DirectoryService* const shards = ShardsOf(ctx);
+  shard::DirectoryService* const shards = RequireDirectory(ctx);
   if (shards == nullptr) return;
   shard::AddShard order;
   for (const std::string_view text : ctx.args.subspan(2)) {
@@ -69,19 +68,19 @@ void ShardDrain(Context& ctx) {
   shard::ShardId id = shard::kNoShard;
   bool cancel = false;
   if (ShardAndWordArgs(ctx, "cancel", &id, &cancel))
-    OrderShards(ctx, shard::DrainShard{.shard = id, .draining = !cancel});
+    SubmitOrder(ctx, shard::DrainShard{.shard = id, .draining = !cancel});
 }
 
 void ShardRemove(Context& ctx) {
   shard::RemoveShard order;
-  if (ShardAndWordArgs(ctx, "force", &order.shard, &order.force)) OrderShards(ctx, order);
+  if (ShardAndWordArgs(ctx, "force", &order.shard, &order.force)) SubmitOrder(ctx, order);
 }
 
 void ShardHold(Context& ctx) {
   constexpr int64_t kDurationMsMax = 60'000;
   int64_t id = 0;
   int64_t duration_ms = 0;
-  if (ShardsOf(ctx) == nullptr || !RangeArg(ctx, ctx.args[2], 0, INT64_MAX, &id) ||
+  if (RequireDirectory(ctx) == nullptr || !RangeArg(ctx, ctx.args[2], 0, INT64_MAX, &id) ||
       !RangeArg(ctx, ctx.args[3], 0, kDurationMsMax, &duration_ms)) {
     return;
   }
@@ -103,7 +102,7 @@ void ChangeDirectory(Context& ctx) {
 }
 
 void DumpShard(Context& ctx) {
-  if (shard::DirectoryService* const shards = ShardsOf(ctx)) {
+  if (shard::DirectoryService* const shards = RequireDirectory(ctx)) {
     const shard::KnownShards known = shards->Describe();
     ctx.reply.Bulk(kiwi::Encode(shard::ShardDump{known.cluster_id, *known.state}));
   }
@@ -157,16 +156,16 @@ void AskBalancer(Context& ctx, shard::BalancerQuestion question,
 void ShardBalancer(Context& ctx) {
   const bool on = EqualsIgnoreCase(ctx.args[2], "on");
   if (!on && !EqualsIgnoreCase(ctx.args[2], "off")) return ctx.reply.Error(kSyntaxError);
-  OrderShards(ctx, shard::SwitchBalancer{on});
+  SubmitOrder(ctx, shard::SwitchBalancer{on});
 }
 
 void ShardHealth(Context& ctx) {
-  if (ShardsOf(ctx) != nullptr)
+  if (RequireDirectory(ctx) != nullptr)
     AskBalancer(ctx, shard::BalancerQuestion::kHealth, &shard::BalancerAnswer::nodes);
 }
 
 void ShardPlan(Context& ctx) {
-  if (ShardsOf(ctx) == nullptr) return;
+  if (RequireDirectory(ctx) == nullptr) return;
   if (ctx.args.size() == 2)
     return AskBalancer(ctx, shard::BalancerQuestion::kPlan, &shard::BalancerAnswer::steps);
   if (ctx.args.size() > 3 || !EqualsIgnoreCase(ctx.args[2], "slots")) {
@@ -176,7 +175,7 @@ void ShardPlan(Context& ctx) {
 }
 
 void ShardSpare(Context& ctx) {
-  if (ShardsOf(ctx) == nullptr) return;
+  if (RequireDirectory(ctx) == nullptr) return;
   if (ctx.args.size() == 3 && EqualsIgnoreCase(ctx.args[2], "list")) {
     return AskBalancer(ctx, shard::BalancerQuestion::kSpares, &shard::BalancerAnswer::spares);
   }
@@ -186,7 +185,7 @@ void ShardSpare(Context& ctx) {
   }
   Address address;
   if (!AddressArg(ctx, ctx.args[3], &address)) return;
-  OrderShards(ctx,
+  SubmitOrder(ctx,
               adds ? shard::ShardOrder(shard::ListSpare{address}) : shard::UnlistSpare{address});
 }
 

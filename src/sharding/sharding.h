@@ -55,7 +55,7 @@ class Sharding {
   Balancer& balancer() { return balancer_; }
 
  private:
-  // Starts the services that do not run yet.
+  // Starts the services that are not running yet.
   Status StartServices();
   LocalShard local();
   // Implements request::Redirect::OwnerLookup.
@@ -79,7 +79,7 @@ class Sharding {
   HealthCache health_cache_;
   BalancerAgent agent_;
   Balancer balancer_;
-  CheckInService check_in_;  // It comes last, because its threads use all other fields.
+  CheckInService check_in_;  // Comes last, because its threads use all other fields.
 };
 
 }  // namespace kiwi::shard

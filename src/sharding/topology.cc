@@ -15,7 +15,7 @@ namespace {
 
 bool Shown(const ClusterNode& node) { return node.reachable() && (node.leader || !node.failed); }
 
-// Leader first.
+// Returns the nodes with the leader first.
 std::vector<const ClusterNode*> ByRole(const ClusterState& cluster) {
   std::vector<const ClusterNode*> nodes;
   nodes.reserve(cluster.nodes.size());
@@ -230,7 +230,7 @@ std::string ClusterInfoText(const ClusterTopology& topology) {
     size += !part.slots.empty();
     epoch = std::max(epoch, part.epoch);
   }
-  // The state is that of the own shard, as with cluster-require-full-coverage no.
+  // cluster_state describes only this node's shard, as with cluster-require-full-coverage no.
   const ClusterState& own = topology.own().cluster;
   return Line("cluster_state", own.ok ? "ok" : "fail") + Line("cluster_slots_assigned", slots) +
          Line("cluster_slots_ok", served) + Line("cluster_slots_pfail", 0) +

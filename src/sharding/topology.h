@@ -1,4 +1,4 @@
-// What clients read the shape of a cluster from, in the words of Redis 7.0: CLUSTER SLOTS, SHARDS,
+// Builds the topology of the cluster, and formats it as Redis 7.0 does for CLUSTER SLOTS, SHARDS,
 // NODES, INFO and LINKS.
 #pragma once
 
@@ -15,9 +15,9 @@
 namespace kiwi::commands {
 
 struct ShardTopology {
-  ClusterState cluster;  // Its field `own` is 0 unless this node is a member.
+  ClusterState cluster;  // `cluster.own` is 0 unless this node is a member.
   shard::SlotSet slots;
-  uint64_t epoch = 0;  // No two shards have the same one.
+  uint64_t epoch = 0;  // Unique among the shards.
 };
 
 // All shards as a cluster client sees them. A cluster without shards appears as one shard.
@@ -36,7 +36,7 @@ struct ClusterTopology {
 ClusterTopology DescribeTopology(const ClusterState& own, const shard::KnownShards* known,
                                  bool tls);
 
-// Lists the leader first, and then only replicas that work: clients take every address for usable.
+// Lists the leader first, and then only healthy replicas, because clients use every listed address.
 void WriteClusterSlots(const ClusterTopology& topology, protocol::ReplyWriter& reply);
 void WriteClusterShards(const ClusterTopology& topology, protocol::ReplyWriter& reply);
 std::string ClusterNodesText(const ClusterTopology& topology);

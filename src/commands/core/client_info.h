@@ -1,4 +1,4 @@
-// What CLIENT LIST tells about a connection, and how CLIENT KILL and LIST choose some of them.
+// Describes a connection for CLIENT LIST, and filters connections for CLIENT LIST and CLIENT KILL.
 #pragma once
 
 #include <cstdint>
@@ -10,34 +10,33 @@
 
 namespace kiwi::commands {
 
-// The types that clients can ask for. A server of Kiwi's talks to its peers over links of their
-// own, so that no connection is a master or a replica; asking for those types finds nothing.
+// The types that CLIENT LIST and CLIENT KILL accept. Peers use links of their own, so no connection is a kMaster.
 enum class ClientType : uint8_t { kNormal, kPubsub, kMaster, kReplica };
 
 enum class ClientPriority : uint8_t { kHigh, kNormal, kLow };
 
-// "high", "normal", "low".
+// Returns "high", "normal" or "low".
 std::string_view ClientPriorityName(ClientPriority priority);
 
-// What reads of a connection must see of what was acknowledged before them (docs/decisions/017): all
-// of it; all but the newest; nothing in particular.
+// Selects which acknowledged writes a read must see (docs/decisions/017): all, all that are older than a
+// bound, or none.
 enum class ReadLevel : uint8_t { kLinearizable, kBounded, kAny };
 
 struct ReadConsistency {
   ReadLevel level = ReadLevel::kLinearizable;
-  uint32_t max_staleness_ms = 0;  // of kBounded
+  uint32_t max_staleness_ms = 0;  // Only for kBounded.
 };
 inline constexpr uint32_t kMaxStalenessMs = 86'400'000;
 
-// As CLIENT CONSISTENCY takes it: "linearizable", "bounded 500", "any".
+// Returns the arguments of CLIENT CONSISTENCY, such as "linearizable", "bounded 500" or "any".
 std::string ReadConsistencyText(const ReadConsistency& consistency);
 
 inline constexpr std::string_view kInvalidClientName =
     "ERR Client names cannot contain spaces, newlines or special characters.";
-// Printable ASCII without spaces: it must not break the lines of CLIENT LIST. Empty is fine.
+// Accepts printable ASCII without spaces, which cannot break a line of CLIENT LIST. An empty name is valid.
 bool ValidClientName(std::string_view name);
 
-// One connection at one moment. https://redis.io/commands/client-list
+// A snapshot of one connection. See https://redis.io/commands/client-list
 struct ClientInfo {
   uint64_t id = 0;
   std::string address;  // "127.0.0.1:50312", "/path:0" for a unix socket
@@ -56,52 +55,52 @@ struct ClientInfo {
   int subscriptions = 0;
   int pattern_subscriptions = 0;
   int shard_subscriptions = 0;
-  int queued_commands = -1;  // of MULTI; -1 outside of one
+  int queued_commands = -1;  // -1 outside MULTI.
   size_t watched_keys = 0;
-  size_t query_bytes = 0;  // received behind the executing batch
+  size_t query_bytes = 0;  // Input that follows the executing batch.
   size_t query_free_bytes = 0;
-  size_t argument_bytes = 0;  // of the executing command
-  size_t queued_bytes = 0;    // of MULTI
+  size_t argument_bytes = 0;  // Input of the executing command.
+  size_t queued_bytes = 0;    // Commands queued by MULTI.
   size_t reply_buffer_bytes = 0;
   size_t reply_buffer_peak = 0;
-  size_t unsent_replies = 0;  // blocks of output behind the reply buffer
+  size_t unsent_replies = 0;  // Output blocks besides the reply buffer.
   size_t unsent_bytes = 0;
-  size_t memory_bytes = 0;  // all of the above and the connection itself
+  size_t memory_bytes = 0;  // All buffers, and the connection itself.
   uint64_t input_bytes = 0;
   uint64_t output_bytes = 0;
   uint64_t commands_run = 0;
-  std::string last_command;  // full name, "client|list"; empty before the first: shown as NULL
+  std::string last_command;  // A full name such as "client|list". Empty before the first command.
   bool close_after_reply = false;
   bool close_soon = false;
-  bool transaction_dirty = false;  // EXEC will fail: a watched key has changed
+  bool transaction_dirty = false;  // A watched key has changed, so EXEC will fail.
   bool unix_socket = false;
-  bool read_only = false;  // READONLY has set this.
+  bool read_only = false;  // Set by READONLY.
   bool no_evict = false;
   bool no_touch = false;
-  bool follows_redirects = false;  // CLIENT CAPA REDIRECT has announced that.
+  bool follows_redirects = false;  // Set by CLIENT CAPA REDIRECT.
   bool blocked = false;
   bool monitor = false;
-  bool synchronized = false;  // a replica that has the data
-  uint64_t acknowledged = 0;  // by a replica: how much of the stream it has received
+  bool synchronized = false;  // The replica has the data.
+  uint64_t acknowledged = 0;  // The stream offset that a replica has acknowledged.
   bool tracking = false;      // CLIENT TRACKING
   bool tracks_prefixes = false;
   bool redirect_broken = false;
-  int64_t tracking_redirect = -1;  // -1: tracking is off
+  int64_t tracking_redirect = -1;  // -1 if tracking is off.
 };
 
 // Returns the letters of the field `flags` in CLIENT LIST.
 std::string ClientFlags(const ClientInfo& client);
-// One line of CLIENT LIST, without its line end.
+// Returns one line of CLIENT LIST, without the line break.
 std::string FormatClientInfo(const ClientInfo& client);
 
 // All conditions that are set must hold.
 struct ClientFilter {
-  std::vector<uint64_t> ids;  // ascending; empty: any
+  std::vector<uint64_t> ids;  // Sorted. Empty matches all.
   std::optional<ClientType> type;
-  std::string address;  // empty: any
+  std::string address;  // Empty matches all.
   std::optional<std::string> user;
-  uint64_t except_id = 0;                            // 0: none
-  std::function<bool(const ClientInfo&)> condition;  // It may be empty.
+  uint64_t except_id = 0;                            // 0 excludes nobody.
+  std::function<bool(const ClientInfo&)> condition;  // May be empty.
 
   bool Matches(const ClientInfo& client) const;
 };

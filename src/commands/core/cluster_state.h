@@ -1,5 +1,5 @@
-// The cluster as clients see it: one master, which has all slots, and its
-// replicas. Plain data that the server fills and CLUSTER, ROLE and INFO word.
+// Describes the cluster as clients see it: one master with all slots, and its replicas. The server fills in this plain
+// data, and CLUSTER, ROLE, SENTINEL and INFO format it.
 #pragma once
 
 #include <cstdint>
@@ -11,32 +11,32 @@ namespace kiwi::commands {
 struct ClusterNode {
   uint64_t node = 0;  // raft.node-id
   std::string id;     // 40 hexadecimal digits
-  std::string host;   // where clients reach it; empty: it has not said so yet
-  int port = 0;       // 0: likewise
-  int tls_port = 0;   // 0: none. It equals `port` if the node has no plain port.
-  int bus_port = 0;   // for other nodes
+  std::string host;   // The address for clients. Empty until the node has announced it.
+  int port = 0;       // 0 until the node has announced it.
+  int tls_port = 0;   // 0 without TLS. Equal to `port` if the node has no plain port.
+  int bus_port = 0;   // The raft.port.
   bool leader = false;
-  bool linked = true;           // this node's link to it stands
-  bool failed = false;          // no sign of life for longer than a moment
-  int64_t heard_ms = 0;         // Unix time of its last sign of life; 0: this node itself, or never
-  int64_t lag_s = 0;            // since then
-  bool loading = false;         // it gets a snapshot, or has nothing yet: known to the leader
-  uint64_t offset = 0;          // what it has of the log: known to the leader, and of this node
-  int64_t linked_since_ms = 0;  // Unix time; 0: not known
-  uint64_t bytes_queued = 0;    // on their way to it
+  bool linked = true;    // This node has a connection to it.
+  bool failed = false;   // The node has been silent for too long.
+  int64_t heard_ms = 0;  // Unix time of its last message, or 0 for this node or if there was none.
+  int64_t lag_s = 0;     // The time since heard_ms.
+  bool loading = false;  // It receives a snapshot, or has no data yet. Only the leader knows this.
+  uint64_t offset = 0;   // Its position in the log. A follower knows only its own.
+  int64_t linked_since_ms = 0;  // Unix time, or 0 if unknown.
+  uint64_t bytes_queued = 0;    // Waiting to be sent to the node.
 
   bool reachable() const { return !host.empty() && port != 0; }
 };
 
 struct ClusterState {
   bool enabled = false;  // cluster-enabled
-  bool ok = false;       // there is a leader
-  uint64_t own = 0;      // raft.node-id of this node
+  bool ok = false;       // A leader is known.
+  uint64_t own = 0;      // This node's raft.node-id.
   uint64_t term = 0;
-  std::string replication_id;  // 40 hexadecimal digits, of the cluster
-  std::string sentinel_name;   // sentinel-master-name of this node
-  std::vector<ClusterNode>
-      nodes;  // ascending by node; without a leader, the last one counts as such
+  std::string replication_id;  // The cluster's id in 40 hexadecimal digits.
+  std::string sentinel_name;   // This node's sentinel-master-name.
+  // Sorted by node id. While there is no leader, the previous one keeps its `leader` flag.
+  std::vector<ClusterNode> nodes;
   uint64_t messages_sent = 0;
   uint64_t messages_received = 0;
 
@@ -61,6 +61,12 @@ struct ClusterState {
     return seen;
   }
   bool leads() const { return ok && leader() != nullptr && leader()->node == own; }
+};
+
+// A position in the stream of changes that Redis replicas receive (replication/feed.h).
+struct StreamPosition {
+  std::string id;       // The stream's id.
+  uint64_t offset = 0;  // In bytes.
 };
 
 }  // namespace kiwi::commands

@@ -13,7 +13,6 @@
 
 #include "commands/core/client_info.h"
 #include "commands/core/cluster_state.h"
-#include "commands/core/replica_view.h"
 
 namespace kiwi::commands {
 

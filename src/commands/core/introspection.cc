@@ -64,7 +64,7 @@ class SyntaxParser {
     std::vector<ArgumentDoc> arguments;
     while (!rest_.empty() && rest_.find_first_of("|])") != 0) {
       ArgumentDoc next = Argument();
-      // A literal word and the value behind it are one argument.
+      // A literal word and the value after it are one argument.
       if (!arguments.empty() && arguments.back().type == kPureToken && !arguments.back().optional &&
           next.token.empty() && !next.optional) {
         next.token = arguments.back().token;
@@ -341,7 +341,7 @@ void Count(Context& ctx) { ctx.reply.Integer(static_cast<int64_t>(PublicCommands
 
 using Filter = std::function<bool(const Command&)>;
 
-// False: a syntax error. No filter at all accepts every command.
+// Returns false on a syntax error. Without FILTERBY, the filter accepts every command.
 bool ParseFilter(Args args, Filter* filter) {
   if (args.empty()) {
     *filter = [](const Command&) { return true; };
@@ -350,7 +350,7 @@ bool ParseFilter(Args args, Filter* filter) {
   if (args.size() != 3 || !EqualsIgnoreCase(args[0], "filterby")) return false;
   const std::string_view what = args[2];
   if (EqualsIgnoreCase(args[1], "module")) {
-    *filter = [](const Command&) { return false; };  // there are no modules
+    *filter = [](const Command&) { return false; };  // Kiwi has no modules.
   } else if (EqualsIgnoreCase(args[1], "aclcat")) {
     const std::optional<Category> category = CategoryByName(what);
     *filter = [category](const Command& command) {
@@ -380,7 +380,7 @@ void CommandList(Context& ctx) {
 
 // --- GETKEYS ---
 
-// Of the command that the arguments from 2 on make. False: the error is written.
+// Finds the keys of the call that starts at argument 2. Returns false after writing an error.
 bool FindKeys(Context& ctx, const Command** command, std::vector<int>* positions) {
   const Args args = ctx.args.subspan(2);
   *command = CommandTable::Get().Find(args);

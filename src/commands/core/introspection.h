@@ -11,12 +11,12 @@ namespace kiwi::commands {
 // Describes one argument as COMMAND DOCS does. The texts are constants.
 struct ArgumentDoc {
   std::string_view name;
-  std::string_view type;   // This is "key", "integer", "pure-token", "oneof", "block" and so on.
-  std::string_view token;  // This word precedes the argument, unless it is empty.
+  std::string_view type;   // "key", "integer", "pure-token", "oneof", "block" and so on.
+  std::string_view token;  // The word that precedes the argument, if any.
   bool optional = false;
   bool multiple = false;
   bool multiple_token = false;     // Each repetition has the token.
-  std::vector<ArgumentDoc> parts;  // A block and a oneof have parts.
+  std::vector<ArgumentDoc> parts;  // Only for a block or a oneof.
 };
 
 // Parses a CommandDocs::syntax, which must outlive the result.

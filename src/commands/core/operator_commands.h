@@ -29,7 +29,8 @@ inline bool AddressArg(Context& ctx, std::string_view text, Address* address) {
   return parsed.ok();
 }
 
-// OK, or an error whose code tells what to do: ask the leader, try again, or look what happened.
+// Replies with OK, or with an error whose code tells the client to ask the leader (NOTLEADER), to retry (TRYAGAIN), or
+// to check the outcome (UNKNOWN).
 inline void ReplyChange(Context& ctx, const Status& status) {
   if (status.ok()) return ctx.reply.Ok();
   std::string_view code = "ERR ";
@@ -61,7 +62,7 @@ class MapEntry {
   bool is_number_ = false;
 };
 
-// The caller writes `further` names and values afterwards.
+// Writes a map. The caller must append `further` pairs of a name and a value.
 inline void ReplyMap(protocol::ReplyWriter& reply, const std::vector<MapEntry>& entries,
                      size_t further = 0) {
   reply.Map(entries.size() + further);

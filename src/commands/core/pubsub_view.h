@@ -1,4 +1,4 @@
-// Channels and subscriptions as commands see them.
+// The interfaces of src/pubsub for the folders below it.
 #pragma once
 
 #include <cstddef>
@@ -11,7 +11,6 @@
 
 namespace kiwi::commands {
 
-// What a client may subscribe to.
 enum class SubscriptionKind : uint8_t { kChannel, kPattern, kShardChannel };
 inline constexpr size_t kSubscriptionKinds = 3;
 
@@ -24,10 +23,10 @@ class SubscriptionsView {
   virtual void Unsubscribe(SubscriptionKind kind, std::string_view name) = 0;
   virtual std::vector<std::string> Names(SubscriptionKind kind) const = 0;
   virtual size_t Count(SubscriptionKind kind) const = 0;
-  // Writes the messages that have arrived and were not sent yet. Call this before a reply behind which
-  // the client expects no more of them, but not inside a transaction, where they follow its reply.
+  // Writes the pending messages. Call it before a reply after which the client expects no more messages.
+  // Do not call it inside a transaction, where messages follow the reply of EXEC.
   virtual void WriteArrived(protocol::ReplyWriter& reply) = 0;
-  // From now on the client is sent all commands that this node executes. False: it is already.
+  // Starts sending the client all commands that this node executes. Returns false if it already monitors.
   virtual bool Monitor() = 0;
 
   size_t total() const {
@@ -36,30 +35,30 @@ class SubscriptionsView {
   }
 };
 
-// The channels of the cluster. Without cluster-enabled all stats cover all nodes; those of the others
-// may be some milliseconds old. With it they cover this node, as in a Redis Cluster. Thread-safe.
+// The channels of the cluster. Without cluster-enabled the counts cover all nodes, and may be a few
+// milliseconds old. With it they cover only this node, as in Redis Cluster. Thread-safe.
 class PubsubView {
  public:
   virtual ~PubsubView() = default;
 
-  // Sends a message to the subscribers on all nodes, and returns how many there are. kind: kChannel
-  // (which patterns match as well) or kShardChannel.
+  // Sends a message to the subscribers on all nodes, and returns their number. `kind` is kChannel,
+  // which also reaches patterns, or kShardChannel.
   virtual uint64_t Publish(SubscriptionKind kind, std::string_view channel,
                            std::string_view message) = 0;
   // Returns a number that stands for all messages that this node has sent so far, or 0 if it has no peers. A
-  // message in the log that names it is delivered behind them on every node.
+  // message in the log that names it is delivered after them on every node.
   virtual uint64_t Barrier() = 0;
   // Returns the number that Publish would return, and sends nothing.
   virtual uint64_t Receivers(SubscriptionKind kind, std::string_view channel) const = 0;
   virtual bool AnySubscribers() const = 0;
-  // Names with at least one subscriber that match the glob pattern; empty: all.
+  // Returns the names that have a subscriber and match the glob pattern. An empty pattern matches all.
   virtual std::vector<std::string> Names(SubscriptionKind kind, std::string_view pattern) const = 0;
   virtual uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const = 0;
 };
 
 // --- PUBLISH and SPUBLISH in the log ---
 //
-// Messages usually travel beside the log, but those of scripts go through it. A transaction that has both kinds logs all
+// Messages usually bypass the log, but those of scripts go through it. A transaction that has both kinds logs all
 // of its messages, so that they keep their order.
 
 inline constexpr std::string_view kLoggedPublish = "_publish";

@@ -6,6 +6,8 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <tuple>
+#include <vector>
 
 #include "base/clock.h"
 #include "base/function_ref.h"
@@ -54,7 +56,6 @@ namespace kiwi::commands {
 
 class DiagnosticsView;
 class PubsubView;
-class SharedView;
 
 // The replicated data, for commands that declare no keys, such as DEBUG DIGEST and ACL SETUSER. Implementations are
 // thread-safe.
@@ -74,6 +75,36 @@ class KeyspaceView {
   virtual uint64_t AppliedIndex() = 0;
 };
 
+// A change of the users, functions or settings of a sharded cluster (shard/log/shared_state.h).
+struct SharedChange {
+  std::vector<std::string> args;  // A write for which IsSharedChange holds.
+  // The write has no effect unless the first shard's record of the client's user has this digest.
+  std::string user;
+  uint64_t user_digest = 0;
+
+  static auto Fields(auto& c) { return std::tie(c.args, c.user, c.user_digest); }
+};
+
+struct SharedOutcome {
+  // The write's RESP2 reply. Empty if the first shard has a different record of the user; this node then has that
+  // record too.
+  std::string reply;
+  // The error for the client if the change is stored but has not reached all shards. Otherwise empty.
+  std::string incomplete;
+};
+
+// Implementations are thread-safe.
+class SharedView {
+ public:
+  virtual ~SharedView() = default;
+
+  // Returns true if this node is part of a shard.
+  virtual bool active() const = 0;
+  // Sends a change to the first shard, and waits a few seconds at most until all shards and this node have it.
+  // The caller must hold no stripe, and must not be a net loop.
+  virtual SharedOutcome Change(const SharedChange& change) = 0;
+};
+
 // The objects are thread-safe and outlive every command. The view does not own them.
 struct ServerView {
   Clock* clock = nullptr;  // The machine's clock, not the replicated one.
@@ -91,7 +122,7 @@ struct ServerView {
   server::Faults* faults = nullptr;     // Null unless fault.enabled was set at startup.
   server::Components* components = nullptr;
 
-  // For the lower folders, which cannot include the classes behind these.
+  // For the lower folders, which may not include the implementations.
   KeyspaceView* keyspace = nullptr;
   PubsubView* pubsub = nullptr;
   SharedView* shared = nullptr;  // Null if `sharding` is.

@@ -12,12 +12,16 @@
 namespace kiwi::acl {
 struct AclUser;
 }
+namespace kiwi::pubsub {
+class ClientTracking;
+}
+namespace kiwi::replication {
+class ReplicaClient;
+}
 
 namespace kiwi::commands {
 
 class SubscriptionsView;  // pubsub_view.h
-class TrackingView;       // tracking_view.h
-class ReplicaView;        // replica_view.h
 
 enum class ReplyMode : uint8_t { kOn, kOff, kSkipNext };
 
@@ -26,63 +30,63 @@ class SessionView {
   virtual ~SessionView() = default;
 
   virtual uint64_t id() const = 0;
-  // This connection's line of CLIENT LIST, now.
+  // Returns this connection's entry in CLIENT LIST.
   virtual ClientInfo Describe() const = 0;
 
   virtual bool uses_tls() const { return false; }
 
   virtual int db() const = 0;
-  virtual void SetDb(int index) = 0;  // checked by the caller; takes effect with the next command
+  // Takes effect with the next command. The caller has checked `index`.
+  virtual void SetDb(int index) = 0;
 
   virtual std::string_view name() const = 0;
-  virtual void SetName(std::string_view name) = 0;  // empty: none
+  virtual void SetName(std::string_view name) = 0;  // An empty name clears it.
   virtual void SetLibraryName(std::string_view name) = 0;
   virtual void SetLibraryVersion(std::string_view version) = 0;
 
   virtual int resp_version() const = 0;
-  // From the reply of the executing command on; the handler tells its writer as well.
+  // Takes effect with the current reply. The handler must also set the version of its ReplyWriter.
   virtual void SetRespVersion(int version) = 0;
 
   virtual bool authenticated() const = 0;
-  virtual const acl::AclUser& user() const = 0;  // the default one before any AUTH
-  // Counts a password that was right or wrong, which may delay the reply. Returns false if the login
+  virtual const acl::AclUser& user() const = 0;  // The default user before AUTH.
+  // Records a login attempt, which may delay the reply. Returns false if the login
   // must fail.
   virtual bool ThrottleLogin(bool right) { return right; }
-  // `user` has accepted the password.
+  // Switches to `user`. The caller has verified the password.
   virtual void LogIn(std::shared_ptr<const acl::AclUser> user, std::string_view password) = 0;
 
-  // Of what follows on this connection. kOff and kSkipNext hold for the next command on: the reply
-  // of the executing command is dropped as well, unless the mode is kOn.
+  // Sets the mode for the following commands. kOff and kSkipNext also drop the current reply.
   virtual void SetReplyMode(ReplyMode mode) = 0;
   virtual ClientPriority priority() const = 0;
   virtual void SetPriority(ClientPriority priority) = 0;
   virtual void SetNoEvict(bool on) = 0;
-  virtual void SetNoTouch(bool on) = 0;     // reads do not count as accesses, save for TOUCH
+  virtual void SetNoTouch(bool on) = 0;     // Reads other than TOUCH no longer count as accesses.
   virtual void NoteFollowsRedirects() = 0;  // CLIENT LIST shows it; it has no other effect.
 
-  // READONLY: a node that does not lead answers this connection's reads by itself.
+  // Lets a follower answer this connection's reads instead of redirecting them (READONLY).
   virtual void SetReadOnly(bool on) = 0;
   virtual ReadConsistency consistency() const = 0;
   virtual void SetConsistency(ReadConsistency consistency) = 0;
-  // Where in the log the connection's last write is; 0: it has written nothing.
+  // Returns the log index of the connection's last write, or 0 if there was none.
   virtual uint64_t last_write() const = 0;
 
-  // The id that marks log lines about the connection's requests, from the next one on; empty: none.
+  // The id that marks log lines about the connection's following requests. Empty if tracing is off.
   virtual std::string_view trace() const = 0;
   virtual void SetTrace(std::string_view id) = 0;
 
-  // Closes the connection once the replies up to this one have left.
+  // Closes the connection after the current reply has been sent.
   virtual void CloseAfterReply() = 0;
-  // RESET: forgets MULTI, WATCH, subscriptions, name, reply mode, priority and consistency; database 0,
-  // RESP2, and the authentication of a new connection.
+  // Implements RESET: clears MULTI, WATCH, subscriptions, name, reply mode, priority and consistency, and
+  // returns to database 0, RESP2 and the login of a new connection.
   virtual void Reset() = 0;
-  virtual bool in_transaction() const = 0;  // between MULTI and EXEC, or executing one
+  virtual bool in_transaction() const = 0;  // True from MULTI until EXEC has finished.
   virtual SubscriptionsView& subscriptions() = 0;
-  virtual TrackingView& tracking() = 0;
-  virtual ReplicaView& replica() = 0;
+  virtual pubsub::ClientTracking& tracking() = 0;
+  virtual replication::ReplicaClient& replica() = 0;
 };
 
-// Describes the caller's own connection as it is now. What a session tells others may be a batch old.
+// Returns the current state of the caller's own connection. Describe alone may lag by one batch.
 inline ClientInfo DescribeSelf(const SessionView& session) {
   ClientInfo info = session.Describe();
   info.db = session.db();

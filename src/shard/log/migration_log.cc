@@ -22,7 +22,7 @@ namespace {
 
 constexpr std::string_view kStepCommand = "_shard-step";
 constexpr std::string_view kPurgeCommand = "_shard-purge";
-// The Unix offset of this shard's clock at the first chunk. All times of an import are converted by it.
+// The Unix offset of this shard's clock at the first chunk. An import converts all its times with this offset.
 constexpr std::string_view kImportOffsetRecord = "shard:import-offset";
 constexpr std::string_view kFragmentsUpload = "shard:fragments";
 
@@ -50,7 +50,7 @@ void PurgeSome(const Context& ctx, shard::ShardState& state) {
   state.garbage = {};
 }
 
-// Applies the entries of one chunk to the hidden keys of an import. Nobody hears of these changes.
+// Applies the entries of one chunk to the hidden keys of an import. No listener is notified.
 class ChunkApplier {
  public:
   ChunkApplier(const Context& ctx, const shard::Migration& import)
@@ -117,7 +117,7 @@ class ChunkApplier {
         {.idle_s = static_cast<int64_t>(piece.idle_s), .frequency = piece.frequency});
   }
 
-  // Calls the handler itself, because the source has admitted the write, and the slot is not served here.
+  // Calls the handler directly, because the source has admitted the write, and the slot is not served here.
   Status Repeat(const RepeatedWrite& write) {
     const std::vector<std::string_view> args(write.args.begin(), write.args.end());
     const Command* const command = args.empty() ? nullptr : CommandTable::Get().Find(args);
@@ -155,7 +155,7 @@ class ChunkApplier {
 
   const Context& ctx_;
   const shard::SlotSet& slots_;
-  // Keys are stored at this moment, because only the source decides which have expired.
+  // The time at which keys are stored. Only the source decides which keys have expired.
   keyspace::AccessContext access_;
 };
 

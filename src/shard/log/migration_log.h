@@ -14,7 +14,7 @@
 
 namespace kiwi::commands {
 
-// A migration fails if the clocks of its shards differ by more, or if one of them is set by more.
+// A migration fails if the clocks of its shards differ, or one of them jumps, by more than this.
 inline constexpr int64_t kClockSkewMsMax = 250;
 
 // Returns the command that applies the step. Only a kChunk has `keys`.
@@ -22,7 +22,7 @@ std::vector<std::string> MakeStepCommand(const shard::Step& step, std::string ke
 // Returns the command that deletes some keys of the slots that are garbage.
 std::vector<std::string> MakePurgeCommand();
 
-// Returns a moment at which no key and no field has expired, and which notes no access.
+// Returns a context in which no key or field has expired, and which records no access.
 constexpr keyspace::AccessContext BeforeAllExpiry(int64_t unix_offset_ms) {
   return {.now_ms = -1, .unix_offset_ms = unix_offset_ms, .notes_access = false};
 }
@@ -46,11 +46,11 @@ struct KeyPiece {
   }
 };
 
-// A write that the source has applied. The target runs it at the same moment, so that the same keys have expired.
+// A write that the source has applied. The target runs it with the same timestamp, so that the same keys have expired.
 struct RepeatedWrite {
   std::vector<std::string> args = {};
-  std::optional<int64_t> unix_ms = {};  // Nullopt: BeforeAllExpiry.
-  int64_t drift_ms = 0;   // How far the source's wall clock was set since the migration began.
+  std::optional<int64_t> unix_ms = {};  // nullopt stands for BeforeAllExpiry.
+  int64_t drift_ms = 0;   // How far the source's wall clock has jumped since the migration began.
   uint32_t settings = 0;  // The source's DigestOfSettings.
 
   static auto Fields(auto& w) { return std::tie(w.args, w.unix_ms, w.drift_ms, w.settings); }

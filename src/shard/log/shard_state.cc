@@ -18,7 +18,7 @@ void StoreShardState(keyspace::Keyspace& keyspace, const shard::ShardState& stat
                      uint64_t log_index) {
   using keyspace::SlotState;
   if (!state.sharded()) return;
-  // Commands that the new slot states wake are redirected by the new directory.
+  // The record comes first, because commands that the new slot states wake must see the new directory.
   keyspace.records().Set(kShardRecord, kiwi::Encode(state));
   keyspace::SlotStates::Table table;
   table.fill(SlotState::kForeign);

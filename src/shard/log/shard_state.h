@@ -16,7 +16,7 @@ inline constexpr std::string_view kShardRecord = "shard:state";
 // This internal command applies its argument, an encoded shard::DirectoryChange.
 inline constexpr std::string_view kDirectoryCommand = "_shard-directory";
 
-// The internal commands that change the state have these flags.
+// The flags of the internal commands that change the state.
 inline constexpr uint32_t kShardWriteFlags = kWrite | kInternal | kAllStripes;
 
 // Returns the state, or an empty one without shards. The caller holds a stripe.

@@ -57,8 +57,8 @@ struct SharedSetting {
 };
 
 struct SharedState {
-  std::vector<SharedUser> users;       // They ascend by name.
-  std::vector<std::string> libraries;  // Each is the source text of a library.
+  std::vector<SharedUser> users;       // Sorted by name.
+  std::vector<std::string> libraries;  // Source texts.
   std::vector<SharedSetting> settings;
 
   static auto Fields(auto& s) { return std::tie(s.users, s.libraries, s.settings); }
@@ -126,7 +126,7 @@ Status InstallSettings(keyspace::Keyspace& keyspace, const std::vector<SharedSet
       wanted.*setting->value = value;
   }
   if (keyspace.ChangeSettings(wanted).ok()) return {};
-  // Keys in a database that would vanish must not keep a new password from this shard.
+  // Keep the number of databases. Keys in a dropped database could fail the copy, and so block a new password.
   wanted.databases = keyspace.databases();
   return keyspace.ChangeSettings(wanted);
 }
@@ -157,7 +157,7 @@ Status KeepUsers(Records& records, Args args) {
   const uint64_t newest = SharedVersion(kept);
   if (own > newest) return {};
   KIWI_RETURN_IF_ERROR(InstallEncodedUsers(records, args[2], args[1] == kAddUsers));
-  // The functions and settings of that version are still missing, so the shard must go on to accept its copy.
+  // The functions and settings of that version are still missing, so the shard must still accept its copy.
   if (own < newest) records.Set(kSharedVersionRecord, std::to_string(newest - 1));
   return {};
 }

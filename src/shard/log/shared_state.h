@@ -1,5 +1,5 @@
 // ACL users, function libraries and the replicated settings are the shared state of all shards. The first
-// shard holds it, and each other shard's log holds a copy. shard/shared/README.md follows a change.
+// shard holds it, and each other shard's log holds a copy. sharding/shared/README.md traces a change.
 #pragma once
 
 #include <cstdint>
@@ -20,7 +20,7 @@ inline constexpr std::string_view kSharedCopyCommand = "_shared-copy";
 // The record holds a decimal number. The first shard has none until its first change.
 inline constexpr std::string_view kSharedVersionRecord = "shard:shared";
 
-// Returns the version of the shared state that a shard has. It never falls. It is at least 1 on the first
+// Returns the version of the shared state that a shard has. It never decreases. It is at least 1 on the first
 // shard, and 0 on a shard that has no copy yet or in a cluster without shards. The caller holds a stripe.
 uint64_t SharedVersion(const keyspace::Records& records);
 // Returns the state for kSharedCopyCommand. The caller holds a stripe.
@@ -32,7 +32,7 @@ std::vector<std::string> MakeGenerationCommand(const shard::GenerationStart& sta
 
 // `_config name value ...` changes all of these settings (keyspace/settings.h), or none.
 inline constexpr std::string_view kConfigCommand = "_config";
-// Like `_config`, but only until any setting was made. The first leader of a new cluster proposes it.
+// Like `_config`, but has no effect once any setting was changed. The first leader of a new cluster proposes it.
 inline constexpr std::string_view kFirstConfigCommand = "_config-first";
 
 // Returns the command `name` with the settings in which `wanted` differs from `present`.
@@ -44,7 +44,8 @@ std::vector<std::string> MakeConfigCommand(std::string_view name,
 bool IsSharedChange(const std::vector<std::string>& args);
 // Returns the records of the ACL users and of their version, or nothing if there are none. The caller holds a stripe.
 std::string EncodeUsers(const keyspace::Records& records);
-// Replaces those records by `encoded`. With `add`, users that it lacks stay, and an open default user replaces none.
+// Replaces those records by `encoded`. With `add`, it keeps the users that `encoded` lacks, and does not install a
+// default user that has no password.
 Status InstallEncodedUsers(keyspace::Records& records, std::string_view encoded, bool add = false);
 // Returns the command by which a generation begins with encoded users. It has no effect on a shard that has a
 // later version.

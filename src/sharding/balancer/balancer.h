@@ -23,10 +23,10 @@ namespace kiwi::shard {
 struct NodeHealth {
   ShardId shard = kNoShard;
   uint64_t node = 0;
-  Address address;  // It has the raft.port.
+  Address address;  // The raft address.
   std::string host;
   std::string zone;
-  int score = 0;  // It ranges from 0 to 100.
+  int score = 0;  // From 0 to 100.
   std::string reason;
 
   static auto Fields(auto& h) {
@@ -35,7 +35,7 @@ struct NodeHealth {
 };
 
 struct PlanStep {
-  std::string action;  // It is "wait" if the description names an obstacle.
+  std::string action;  // "wait" if the description names an obstacle.
   std::string description;
   // Only migrations have the following fields.
   ShardId source = kNoShard;
@@ -52,13 +52,13 @@ struct SpareStatus {
   Spare spare;
   std::string host;
   std::string zone;
-  std::string problem;  // It says why a free spare cannot be used now, or is empty.
+  std::string problem;  // The reason why a free spare is unusable, if it is.
 
   static auto Fields(auto& s) { return std::tie(s.spare, s.host, s.zone, s.problem); }
 };
 
 struct ActionCount {
-  std::string_view action;  // The text is static.
+  std::string_view action;  // Points to static text.
   uint64_t succeeded = 0;
   uint64_t failed = 0;
 };
@@ -66,8 +66,8 @@ struct ActionCount {
 // The numbers are part of the wire format.
 enum class BalancerQuestion : uint8_t {
   kHealth,
-  kPlan,        // The next action and the first obstacle, regardless of the switch and the rests.
-  kMigrations,  // All that would even out the data, in the order in which they can run.
+  kPlan,  // The next action and the first obstacle, even if the balancer is off or cooling down.
+  kMigrations,  // All migrations needed to balance the data, in execution order.
   kSpares,
 };
 

@@ -77,10 +77,10 @@ class Reporter {
   ServiceThread thread_;
 };
 
-// Holds what one node knows of the shards.
+// One node's view of the shards.
 struct KnownShards {
-  std::shared_ptr<const ShardState> state;  // It is never null.
-  // There is one for each shard of the state's directory, in the same order.
+  std::shared_ptr<const ShardState> state;  // Never null.
+  // One for each shard of the state's directory, in the same order.
   std::vector<ShardSummary> summaries;
   uint64_t cluster_id = 0;
 };
@@ -120,7 +120,7 @@ class DirectoryService {
   // Answers from memory, and never waits.
   KnownShards Describe();
   // Has the first shard's leader carry out the order for the client that this thread serves, and returns the number of
-  // an added shard. It waits, so a net loop must not call it. After kBusy, the order may have taken effect and should be
+  // an added shard. It blocks, so a net loop must not call it. After kBusy, the order may have taken effect and should be
   // repeated; other errors are final.
   Result<ShardId> Order(const ShardOrder& order);
 

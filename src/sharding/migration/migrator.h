@@ -109,13 +109,13 @@ class Export {
   int64_t thaw_ms_ = 0;      // deadline of the freeze; 0 before it
 };
 
-// The numbers cover what this node has done as a leader since it started.
+// Counts this node's work as a leader since it started.
 struct MigrationStats {
   uint64_t committed = 0;
   uint64_t aborted = 0;
   uint64_t keys_sent = 0;
   uint64_t bytes_sent = 0;
-  int64_t last_wait_us = 0;  // It passed between the last freeze and the target's activation.
+  int64_t last_wait_us = 0;  // From the last freeze to the target's activation.
 };
 
 // Copies on one background thread, and tells the targets the outcomes on another, so that a long
@@ -134,13 +134,13 @@ class Migrator {
   Status Begin(ShardId target, const SlotSet& slots);
   // Aborts all migrations from this shard that are not committed. Returns kInvalidArgument if there is none.
   Status Cancel();
-  // Keeps this node from beginning to hand slots over for so long, in place of an earlier hold with this id.
-  // Returns kBusy if the hold is set, but a handover has begun before and not ended yet.
+  // Prevents new handovers of slots for `duration_ms`, and replaces an earlier hold with this id.
+  // Returns kBusy if a handover is still running; the hold is set nevertheless.
   Status Hold(uint64_t id, int64_t duration_ms);
   std::shared_ptr<const ShardState> state() const { return local_.store->state(); }
   // Returns the name of the shard's leader, as far as it is known, or an empty string.
   std::string LeaderName(ShardId id) const;
-  // Holds migrations at the end of kCopying or at the start of kFrozen, for tests. nullopt lets them go on.
+  // Pauses migrations at the end of kCopying or at the start of kFrozen, for tests. nullopt resumes them.
   void Pause(std::optional<Phase> phase) { controls_.pause = phase.value_or(Phase::kQueued); }
 
  private:

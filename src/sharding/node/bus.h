@@ -86,23 +86,23 @@ class RaftSelf final : public Self {
 
 // The numbers are part of the wire format.
 enum class Method : uint8_t {
-  // shard/directory uses 1 to 9.
+  // sharding/directory uses 1 to 9.
   kCheckIn = 1,
   kReport = 2,
   kAnnounce = 3,
   kAdminister = 4,
   kForget = 5,
   kVouch = 6,
-  // shard/migration uses 10 to 19.
+  // sharding/migration uses 10 to 19.
   kMigrationStep = 10,
   kMigrationChunk = 11,  // uses the bulk lane
-  // shard/publish uses 20.
+  // sharding/publish uses 20.
   kPublish = 20,
-  // shard/shared uses 21 to 29.
+  // sharding/shared uses 21 to 29.
   kSharedChange = 21,
   kSharedLacking = 22,
   kSharedCopy = 23,
-  // shard/balancer uses 30 to 39.
+  // sharding/balancer uses 30 to 39.
   kBalancerRequest = 30,
   kBalancerAction = 31,
   kSlotSizes = 32,

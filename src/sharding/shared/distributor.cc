@@ -10,7 +10,7 @@
 
 #include "base/fields.h"
 #include "base/log.h"
-#include "commands/core/shared_view.h"
+#include "commands/core/server_view.h"
 #include "protocol/reply_writer.h"
 #include "request/errors.h"
 #include "request/internal_write.h"

@@ -9,7 +9,7 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
-#include "commands/core/shared_view.h"
+#include "commands/core/server_view.h"
 #include "keyspace/slot_states.h"
 #include "sharding/node/local_shard.h"
 

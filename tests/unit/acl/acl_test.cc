@@ -337,6 +337,13 @@ TEST_F(AclCommandTest, FailedLoginsAreLogged) {
   EXPECT_EQ(Do("ACL LOG"), "[]");
 }
 
+TEST_F(AclCommandTest, ListsTheDefaultUserAndCategories) {
+  EXPECT_EQ(Do("ACL WHOAMI"), "\"default\"");
+  EXPECT_EQ(Do("ACL USERS"), "[\"default\"]");
+  EXPECT_EQ(Do("ACL CAT nosuch"), "-ERR Unknown category 'nosuch'");
+  EXPECT_NE(Do("ACL CAT transaction").find("\"multi\", \"exec\""), std::string::npos);
+}
+
 TEST_F(AclCommandTest, GenPass) {
   const std::string first = Do("ACL GENPASS");
   EXPECT_EQ(first.size(), 66u);

@@ -1,8 +1,4 @@
-// What cluster clients read: the words are those of redis-server 7.0.15 for a master with replicas.
-#include "commands/cluster/cluster.h"
-
-#include "server/stats/info.h"
-#include "sharding/topology.h"
+// Tests CLUSTER on a cluster without shards. The replies are those of redis-server 7.0.15 for a master with replicas.
 #include "unit/commands/fake_server.h"
 
 namespace kiwi::commands {
@@ -12,17 +8,18 @@ const std::string kIdA(40, 'a');
 const std::string kIdB(40, 'b');
 const std::string kIdC(40, 'c');
 
-class ClusterTest : public ServerCommandTest {
+class ClusterCommandTest : public ServerCommandTest {
  protected:
-  ClusterTest() {
-    server.cluster.state = {.enabled = true,
-                            .ok = true,
-                            .own = 1,
-                            .term = 5,
-                            .replication_id = std::string(40, 'f'),
-                            .messages_sent = 30,
-                            .messages_received = 40};
-    server.cluster.state.nodes = {
+  ClusterCommandTest() {
+    server.view.cluster_enabled = true;
+    server.cluster = {.enabled = true,
+                      .ok = true,
+                      .own = 1,
+                      .term = 5,
+                      .replication_id = std::string(40, 'f'),
+                      .messages_sent = 30,
+                      .messages_received = 40};
+    server.cluster.nodes = {
         {.node = 1, .id = kIdA, .host = "10.0.0.1", .port = 6379, .bus_port = 7379, .offset = 90},
         {.node = 2,
          .id = kIdB,
@@ -43,19 +40,19 @@ class ClusterTest : public ServerCommandTest {
          .heard_ms = 1600,
          .offset = 70}};
   }
-  ClusterNode& node(size_t i) { return server.cluster.state.nodes[i - 1]; }
+  ClusterNode& node(size_t i) { return server.cluster.nodes[i - 1]; }
   std::string Text(std::string_view line) {
     const std::string quoted = Do(line);
     return quoted.substr(1, quoted.size() - 2);
   }
   void Lead() {
-    server.cluster.state.own = 2;
+    server.cluster.own = 2;
     node(3).failed = false;
   }
 };
 
-TEST_F(ClusterTest, WithoutClusterEnabledThereIsNone) {
-  server.cluster.state.enabled = false;
+TEST_F(ClusterCommandTest, RefusedWithoutClusterEnabled) {
+  server.view.cluster_enabled = false;
   const std::string disabled = "-ERR This instance has cluster support disabled";
   for (const char* line : {"CLUSTER SLOTS", "CLUSTER INFO", "CLUSTER HELP", "CLUSTER KEYSLOT a",
                            "CLUSTER RESET", "CLUSTER MEET a 1", "CLUSTERSCAN 0", "ASKING"}) {
@@ -65,20 +62,20 @@ TEST_F(ClusterTest, WithoutClusterEnabledThereIsNone) {
   EXPECT_EQ(Do("CLUSTER FOO"), "-ERR unknown subcommand 'FOO'. Try CLUSTER HELP.");
 }
 
-TEST_F(ClusterTest, SlotsNameTheLeaderThenTheReplicasThatAreThere) {
+TEST_F(ClusterCommandTest, SlotsListsTheLeaderThenHealthyReplicas) {
   EXPECT_EQ(Do("CLUSTER SLOTS"), "[[0, 16383, [\"10.0.0.2\", 6380, \"" + kIdB +
                                      "\", []], [\"10.0.0.1\", 6379, \"" + kIdA + "\", []]]]");
 }
 
-TEST_F(ClusterTest, NobodyIsSentToANodeWithoutAnAddress) {
+TEST_F(ClusterCommandTest, SlotsOmitsNodesWithoutAnAddress) {
   node(1).port = 0;
   EXPECT_EQ(Do("CLUSTER SLOTS"), "[[0, 16383, [\"10.0.0.2\", 6380, \"" + kIdB + "\", []]]]");
   node(2).host.clear();
   EXPECT_EQ(Do("CLUSTER SLOTS"), "[]");
 }
 
-TEST_F(ClusterTest, ADeadLeaderKeepsItsSlotsUntilThereIsAnother) {
-  server.cluster.state.ok = false;
+TEST_F(ClusterCommandTest, ADeadLeaderKeepsItsSlotsUntilTheNextElection) {
+  server.cluster.ok = false;
   node(2).failed = true;
   EXPECT_NE(Do("CLUSTER SLOTS").find("[0, 16383, [\"10.0.0.2\""), std::string::npos);
   EXPECT_NE(Text("CLUSTER NODES").find("master,fail - 0 1700 5 connected 0-16383\n"),
@@ -88,7 +85,7 @@ TEST_F(ClusterTest, ADeadLeaderKeepsItsSlotsUntilThereIsAnother) {
   EXPECT_NE(info.find("cluster_slots_ok:0\r\n"), std::string::npos);
 }
 
-TEST_F(ClusterTest, NodesAreLinesInRedisOrderOfFields) {
+TEST_F(ClusterCommandTest, NodesUsesTheFormatOfRedis) {
   EXPECT_EQ(Text("CLUSTER NODES"),
             kIdA + " 10.0.0.1:6379@7379 myself,slave " + kIdB + " 0 0 5 connected\n" +  //
                 kIdB + " 10.0.0.2:6380@7380 master - 0 1700 5 connected 0-16383\n" +    //
@@ -98,7 +95,7 @@ TEST_F(ClusterTest, NodesAreLinesInRedisOrderOfFields) {
   EXPECT_EQ(Do("CLUSTER MYID"), "\"" + kIdA + "\"");
 }
 
-TEST_F(ClusterTest, ShardsSayHealthOfEveryNode) {
+TEST_F(ClusterCommandTest, ShardsShowsTheHealthOfEachNode) {
   session.SetRespVersion(3);
   const std::string shards = Do("CLUSTER SHARDS");
   EXPECT_EQ(shards.find("[{\"slots\": [0, 16383], \"nodes\": [{\"id\": \"" + kIdB), 0u) << shards;
@@ -109,7 +106,7 @@ TEST_F(ClusterTest, ShardsSayHealthOfEveryNode) {
             std::string::npos);
 }
 
-TEST_F(ClusterTest, InfoCounts) {
+TEST_F(ClusterCommandTest, InfoCountsSlotsAndNodes) {
   const std::string info = Text("CLUSTER INFO");
   for (const char* line : {"cluster_state:ok", "cluster_slots_assigned:16384",
                            "cluster_slots_ok:16384", "cluster_known_nodes:3", "cluster_size:1",
@@ -118,7 +115,7 @@ TEST_F(ClusterTest, InfoCounts) {
   }
 }
 
-TEST_F(ClusterTest, KeysAreCountedAndNamedBySlot) {
+TEST_F(ClusterCommandTest, KeysAreCountedAndListedBySlot) {
   Run("SET {a}1 x");
   Run("SET {a}2 x");
   EXPECT_EQ(Do("CLUSTER KEYSLOT {a}1"), "15495");
@@ -130,19 +127,19 @@ TEST_F(ClusterTest, KeysAreCountedAndNamedBySlot) {
   EXPECT_EQ(Do("CLUSTER GETKEYSINSLOT 15495 -1"), "-ERR Invalid slot or number of keys");
 }
 
-TEST_F(ClusterTest, ItsShapeIsChangedByRaftCommandsAlone) {
+TEST_F(ClusterCommandTest, TopologyChangesReferToRaftCommands) {
   EXPECT_NE(Do("CLUSTER MEET 10.0.0.9 6379").find("RAFT.CLUSTER JOIN"), std::string::npos);
   EXPECT_NE(Do("CLUSTER FORGET x").find("RAFT.NODE REMOVE"), std::string::npos);
   EXPECT_NE(Do("CLUSTER FAILOVER").find("RAFT.TRANSFER_LEADER"), std::string::npos);
   EXPECT_EQ(Do("CLUSTER ADDSLOTS 1").front(), '-');
 }
 
-TEST_F(ClusterTest, OneDatabase) {
+TEST_F(ClusterCommandTest, SelectAcceptsDatabaseZero) {
   EXPECT_EQ(Do("SELECT 0"), "OK");
   EXPECT_EQ(Do("SELECT x"), "-ERR value is not an integer or out of range");
 }
 
-TEST_F(ClusterTest, ReadOnlyIsOfTheConnection) {
+TEST_F(ClusterCommandTest, ReadOnlyAppliesToTheConnection) {
   EXPECT_EQ(Do("READONLY"), "OK");
   EXPECT_TRUE(session.read_only);
   EXPECT_EQ(Do("READWRITE"), "OK");
@@ -150,7 +147,7 @@ TEST_F(ClusterTest, ReadOnlyIsOfTheConnection) {
   EXPECT_EQ(Do("ASKING"), "OK");
 }
 
-TEST_F(ClusterTest, RoleOfAReplicaAndOfTheLeader) {
+TEST_F(ClusterCommandTest, RoleAndHelloFollowTheLeadership) {
   EXPECT_EQ(Do("ROLE"), "[\"slave\", \"10.0.0.2\", 6380, \"connected\", 90]");
   Lead();
   EXPECT_EQ(
@@ -159,76 +156,10 @@ TEST_F(ClusterTest, RoleOfAReplicaAndOfTheLeader) {
   EXPECT_NE(Do("HELLO").find("\"mode\", \"cluster\", \"role\", \"master\""), std::string::npos);
 }
 
-TEST_F(ClusterTest, InfoReplicationOfAReplicaAndOfTheLeader) {
-  const uint32_t section = SelectInfoSections(std::vector<std::string_view>{"replication"});
-  InfoStats stats;
-  stats.cluster = server.cluster.state;
-  const std::string replica = FormatInfo(section, stats);
-  EXPECT_EQ(
-      replica.find("# Replication\r\nrole:slave\r\nmaster_host:10.0.0.2\r\nmaster_port:6380\r\n"
-                   "master_link_status:up\r\nmaster_last_io_seconds_ago:1\r\n"),
-      0u)
-      << replica;
-  EXPECT_NE(replica.find("slave_repl_offset:90\r\n"), std::string::npos);
-  Lead();
-  stats.cluster = server.cluster.state;
-  const std::string leader = FormatInfo(section, stats);
-  EXPECT_EQ(leader.find("# Replication\r\nrole:master\r\nconnected_slaves:2\r\n"
-                        "slave0:ip=10.0.0.1,port=6379,state=online,offset=90,lag=0\r\n"
-                        "slave1:ip=10.0.0.3,port=6381,state=online,offset=70,lag=0\r\n"),
-            0u)
-      << leader;
-  EXPECT_NE(leader.find("master_repl_offset:100\r\n"), std::string::npos);
-
-  // With a stream for Redis servers, all offsets are told as if they were bytes of it.
-  stats.replication = {
-      .stream = {"id", 5000}, .backlog_begin = 4000, .backlog_size = 999, .full_syncs = 1};
-  stats.replicas = {{.address = "10.0.0.9:50000", .synchronized = true, .acknowledged = 4990}};
-  const std::string fed = FormatInfo(section, stats);
-  EXPECT_NE(fed.find("slave0:ip=10.0.0.1,port=6379,state=online,offset=4990,lag=0\r\n"
-                     "slave1:ip=10.0.0.3,port=6381,state=online,offset=4970,lag=0\r\n"
-                     "slave2:ip=10.0.0.9,port=50000,state=online,offset=4990,lag=0\r\n"),
-            std::string::npos)
-      << fed;
-  EXPECT_NE(fed.find("master_replid:id\r\n"), std::string::npos) << fed;
-  EXPECT_NE(fed.find("master_repl_offset:5000\r\nsecond_repl_offset:-1\r\n"
-                     "repl_backlog_active:1\r\nrepl_backlog_size:999\r\n"
-                     "repl_backlog_first_byte_offset:4001\r\nrepl_backlog_histlen:1000\r\n"),
-            std::string::npos)
-      << fed;
-}
-
-TEST_F(ClusterTest, InfoReplicationOfAReplicaWhoseLeaderIsGone) {
-  server.cluster.state.ok = false;
-  InfoStats stats;
-  stats.cluster = server.cluster.state;
-  const uint32_t section = SelectInfoSections(std::vector<std::string_view>{"replication"});
-  const std::string replica = FormatInfo(section, stats);
-  EXPECT_NE(replica.find("master_link_status:down\r\nmaster_last_io_seconds_ago:-1\r\n"),
-            std::string::npos)
-      << replica;
-  EXPECT_NE(replica.find("master_link_down_since_seconds:1\r\n"), std::string::npos) << replica;
-}
-
-TEST_F(ClusterTest, AReplicaThatGetsASnapshotIsNotOnlineYet) {
+TEST_F(ClusterCommandTest, ShardsShowsAReplicaThatReceivesASnapshotAsLoading) {
   Lead();
   node(3).loading = true;
-  node(3).failed = false;
-  InfoStats stats;
-  stats.cluster = server.cluster.state;
-  const uint32_t section = SelectInfoSections(std::vector<std::string_view>{"replication"});
-  const std::string leader = FormatInfo(section, stats);
-  EXPECT_NE(leader.find("slave1:ip=10.0.0.3,port=6381,state=send_bulk,offset=70,lag=0\r\n"),
-            std::string::npos)
-      << leader;
   EXPECT_NE(Do("CLUSTER SHARDS").find("\"health\", \"loading\""), std::string::npos);
-}
-
-TEST_F(ClusterTest, WaitCountsThoseThatHaveTheLastWrite) {
-  server.cluster.replicas = 2;
-  EXPECT_EQ(Do("WAIT 1 0"), "2");
-  server.cluster.last_write = 41;  // not this connection's
-  EXPECT_EQ(Do("WAIT 0 0"), "0");
 }
 
 }  // namespace

@@ -1,64 +1,23 @@
+#include <algorithm>
+
 #include "unit/commands/fake_server.h"
 
 namespace kiwi::commands {
 namespace {
 
-class ConnectionTest : public ServerCommandTest {};
+// Three clients are connected, and the first one sends the commands.
+class ClientCommandTest : public ServerCommandTest {
+ protected:
+  ClientCommandTest() {
+    for (const char* address : {"10.0.0.1:1", "10.0.0.2:2", "10.0.0.3:3"})
+      server.clients.Add({.address = address}, [this](uint64_t id) { closed.push_back(id); });
+    session.info = {.id = 1, .address = "10.0.0.1:1"};
+  }
 
-TEST_F(ConnectionTest, PingEchoSelectQuit) {
-  EXPECT_EQ(Do("PING"), "PONG");
-  EXPECT_EQ(Do("ping hello"), "\"hello\"");
-  EXPECT_EQ(Do("PING a b"), "-ERR wrong number of arguments for 'ping' command");
-  EXPECT_EQ(Do("ECHO hi"), "\"hi\"");
-  EXPECT_EQ(Do("SELECT 3"), "OK");
-  EXPECT_EQ(session.db(), 3);
-  EXPECT_EQ(Do("SELECT 16"), "-ERR DB index is out of range");
-  EXPECT_EQ(Do("SELECT x"), "-ERR value is not an integer or out of range");
-  EXPECT_EQ(session.db(), 3);
-  EXPECT_EQ(Do("QUIT"), "OK");
-  EXPECT_TRUE(session.closing);
-}
+  std::vector<uint64_t> closed;
+};
 
-TEST_F(ConnectionTest, AuthChecksThePassword) {
-  EXPECT_EQ(Do("AUTH x").substr(0, 47), "-ERR AUTH <password> called without any passwor");
-  Do("ACL SETUSER default resetpass >secret");
-  session.is_authenticated = false;
-  EXPECT_EQ(Do("AUTH wrong"), "-WRONGPASS invalid username-password pair or user is disabled.");
-  EXPECT_EQ(Do("AUTH root secret"),
-            "-WRONGPASS invalid username-password pair or user is disabled.");
-  EXPECT_FALSE(session.authenticated());
-  EXPECT_EQ(Do("AUTH default secret"), "OK");
-  EXPECT_TRUE(session.authenticated());
-  EXPECT_EQ(Do("AUTH a b c"), "-ERR syntax error");
-}
-
-TEST_F(ConnectionTest, HelloChoosesTheProtocol) {
-  const std::string reply = Do("HELLO 3 SETNAME worker");
-  EXPECT_EQ(session.resp_version(), 3);
-  EXPECT_EQ(session.name(), "worker");
-  EXPECT_EQ(reply,
-            "{\"server\": \"redis\", \"version\": \"7.2.4\", \"proto\": 3, \"id\": 7, \"mode\": "
-            "\"standalone\", \"role\": \"master\", \"modules\": []}");
-  EXPECT_EQ(Do("HELLO 4"), "-NOPROTO unsupported protocol version");
-  EXPECT_EQ(Do("HELLO x"), "-ERR Protocol version is not an integer or out of range");
-  EXPECT_EQ(Do("HELLO 2 SETNAME"), "-ERR Syntax error in HELLO option 'SETNAME'");
-  EXPECT_EQ(session.resp_version(), 3);
-  Do("HELLO");
-  EXPECT_EQ(session.resp_version(), 3);
-}
-
-TEST_F(ConnectionTest, HelloCanAuthenticateAndDemandsIt) {
-  Do("ACL SETUSER default resetpass >secret");
-  session.is_authenticated = false;
-  EXPECT_EQ(Do("HELLO 3").substr(0, 50), "-NOAUTH HELLO must be called with the client alrea");
-  EXPECT_EQ(session.resp_version(), 2);
-  EXPECT_EQ(Do("HELLO 3 AUTH default nope"),
-            "-WRONGPASS invalid username-password pair or user is disabled.");
-  EXPECT_EQ(Do("HELLO 3 AUTH default secret").substr(0, 9), "{\"server\"");
-  EXPECT_TRUE(session.authenticated());
-}
-
-TEST_F(ConnectionTest, ClientNames) {
+TEST_F(ClientCommandTest, Names) {
   EXPECT_EQ(Do("CLIENT GETNAME"), "nil");
   EXPECT_EQ(Do("CLIENT SETNAME \"two words\""),
             "-ERR Client names cannot contain spaces, newlines or special characters.");
@@ -73,7 +32,7 @@ TEST_F(ConnectionTest, ClientNames) {
   EXPECT_EQ(Do("CLIENT GETNAME"), "nil");
 }
 
-TEST_F(ConnectionTest, ClientConsistencyCanBeSetAndSeen) {
+TEST_F(ClientCommandTest, ConsistencyCanBeSetAndRead) {
   EXPECT_EQ(Do("CLIENT CONSISTENCY"), "\"linearizable\"");
   EXPECT_EQ(Do("CLIENT CONSISTENCY BOUNDED 500"), "OK");
   EXPECT_EQ(Do("CLIENT CONSISTENCY"), "\"bounded 500\"");
@@ -92,14 +51,14 @@ TEST_F(ConnectionTest, ClientConsistencyCanBeSetAndSeen) {
   EXPECT_EQ(Do("CLIENT CONSISTENCY"), "\"linearizable\"");
 }
 
-TEST_F(ConnectionTest, ClientPriorityCanBeSetAndSeen) {
+TEST_F(ClientCommandTest, PriorityCanBeSetAndRead) {
   EXPECT_EQ(Do("CLIENT PRIORITY"), "\"normal\"");
   EXPECT_EQ(Do("CLIENT PRIORITY HIGH"), "OK");
   EXPECT_EQ(Do("CLIENT PRIORITY"), "\"high\"");
   EXPECT_EQ(Do("CLIENT PRIORITY critical"), "-ERR priority must be one of high, normal or low");
 }
 
-TEST_F(ConnectionTest, ClientTraceTakesAnIdOrDrawsOne) {
+TEST_F(ClientCommandTest, TraceAcceptsOrGeneratesAnId) {
   EXPECT_EQ(Do("CLIENT TRACE"), "nil");
   EXPECT_EQ(Do("CLIENT TRACE order-17"), "\"order-17\"");
   EXPECT_EQ(session.trace_id, "order-17");
@@ -111,14 +70,14 @@ TEST_F(ConnectionTest, ClientTraceTakesAnIdOrDrawsOne) {
   EXPECT_EQ(session.trace_id, "");
 }
 
-TEST_F(ConnectionTest, ClientKillByOldAndNewForm) {
-  server.clients.connected = {session.info, {.id = 8, .address = "10.0.0.8:8"}};
+TEST_F(ClientCommandTest, KillAcceptsAnAddressOrFilters) {
   EXPECT_EQ(Do("CLIENT KILL 1.2.3.4:5"), "-ERR No such client");
-  EXPECT_EQ(Do("CLIENT KILL 10.0.0.8:8"), "OK");
-  EXPECT_EQ(Do("CLIENT KILL ID 8"), "1");
-  EXPECT_EQ(Do("CLIENT KILL ID 7"), "0") << "spares itself by default";
+  EXPECT_EQ(Do("CLIENT KILL 10.0.0.2:2"), "OK");
+  EXPECT_EQ(Do("CLIENT KILL ID 3"), "1");
+  EXPECT_EQ(closed, (std::vector<uint64_t>{2, 3}));
+  EXPECT_EQ(Do("CLIENT KILL ID 1"), "0") << "SKIPME is the default";
   EXPECT_FALSE(session.closing);
-  EXPECT_EQ(Do("CLIENT KILL ID 7 SKIPME no"), "1");
+  EXPECT_EQ(Do("CLIENT KILL ID 1 SKIPME no"), "1");
   EXPECT_TRUE(session.closing);
   EXPECT_EQ(Do("CLIENT KILL TYPE replica"), "0");
   EXPECT_EQ(Do("CLIENT KILL TYPE foo"), "-ERR Unknown client type 'foo'");
@@ -127,28 +86,22 @@ TEST_F(ConnectionTest, ClientKillByOldAndNewForm) {
   EXPECT_EQ(Do("CLIENT KILL ID 8 ADDR"), "-ERR syntax error");
 }
 
-TEST_F(ConnectionTest, ClientListChooses) {
-  server.clients.connected = {session.info, {.id = 8, .address = "10.0.0.8:8"}};
+TEST_F(ClientCommandTest, ListAppliesFilters) {
   const std::string all = Do("CLIENT LIST");
-  EXPECT_EQ(std::count(all.begin(), all.end(), '\n'), 2);
-  EXPECT_NE(Do("CLIENT LIST ID 8 9").find("addr=10.0.0.8:8"), std::string::npos);
+  EXPECT_EQ(std::count(all.begin(), all.end(), '\n'), 3);
+  EXPECT_NE(Do("CLIENT LIST ID 2 9").find("addr=10.0.0.2:2"), std::string::npos);
   EXPECT_EQ(Do("CLIENT LIST TYPE pubsub"), "\"\"");
   EXPECT_EQ(Do("CLIENT LIST ID x"), "-ERR syntax error");
   EXPECT_EQ(Do("CLIENT LIST foo"), "-ERR syntax error");
 }
 
-TEST_F(ConnectionTest, ClientPauseHasAMomentInTheClocksTime) {
-  EXPECT_EQ(Do("CLIENT PAUSE 1000 WRITE"), "OK");
-  EXPECT_EQ(server.clients.paused, PauseMode::kWrites);
-  EXPECT_EQ(server.clients.paused_until_ms, kStartMs + 1000);
+TEST_F(ClientCommandTest, PauseChecksItsArguments) {
   EXPECT_EQ(Do("CLIENT PAUSE x"), "-ERR timeout is not an integer or out of range");
   EXPECT_EQ(Do("CLIENT PAUSE -1"), "-ERR timeout is negative");
   EXPECT_EQ(Do("CLIENT PAUSE 1 READ"), "-ERR CLIENT PAUSE mode must be WRITE or ALL");
-  EXPECT_EQ(Do("CLIENT UNPAUSE"), "OK");
-  EXPECT_FALSE(server.clients.paused);
 }
 
-TEST_F(ConnectionTest, ClientReplyModes) {
+TEST_F(ClientCommandTest, ReplyModes) {
   EXPECT_EQ(Do("CLIENT REPLY ON"), "OK");
   Do("CLIENT REPLY SKIP");
   EXPECT_EQ(session.reply_mode, ReplyMode::kSkipNext);
@@ -157,10 +110,22 @@ TEST_F(ConnectionTest, ClientReplyModes) {
   EXPECT_EQ(Do("CLIENT REPLY maybe"), "-ERR syntax error");
 }
 
-TEST_F(ConnectionTest, UnknownSubcommandsAndArity) {
+TEST_F(ClientCommandTest, UnknownSubcommandsAndArity) {
   EXPECT_EQ(Do("CLIENT FOO"), "-ERR unknown subcommand 'FOO'. Try CLIENT HELP.");
   EXPECT_EQ(Do("CLIENT"), "-ERR wrong number of arguments for 'client' command");
   EXPECT_EQ(Do("CLIENT ID x"), "-ERR wrong number of arguments for 'client|id' command");
+}
+
+using WaitCommandTest = ServerCommandTest;
+
+TEST_F(WaitCommandTest, ChecksItsArguments) {
+  EXPECT_EQ(Do("WAIT 0 -1"), "-ERR timeout is negative");
+  EXPECT_EQ(Do("WAITAOF one 0 0"), "-ERR value is not an integer or out of range");
+  EXPECT_EQ(Do("WAITAOF 2 0 0"), "-ERR value is out of range, value must between 0 and 1");
+  EXPECT_EQ(Do("WAITAOF 0 -1 0"), "-ERR value is out of range, must be positive");
+  EXPECT_EQ(Do("WAITAOF 0 0 soon"), "-ERR timeout is not an integer or out of range");
+  EXPECT_EQ(Do("WAITAOF 0 0 -1"), "-ERR timeout is negative");
+  EXPECT_EQ(Do("WAITAOF 0 0"), "-ERR wrong number of arguments for 'waitaof' command");
 }
 
 }  // namespace

@@ -1,48 +1,19 @@
 #include "server/faults.h"
+
 #include "unit/commands/fake_server.h"
 
 namespace kiwi::commands {
 namespace {
 
-class FakeFaults final : public FaultView {
- public:
-  int64_t DefaultAmount(std::string_view kind) const override { return kind == "delay" ? 77 : 1; }
-  double DefaultProbability() const override { return 0.75; }
-  Result<uint64_t> Inject(const FaultOrder& order) override {
-    if (!refusal.ok()) return refusal;
-    active.push_back({.id = active.size() + 1, .order = order});
-    return active.size();
-  }
-  Status SetDisk(std::string_view fault, std::string_view value) override {
-    if (refusal.ok()) disk.emplace_back(std::string(fault) + " " + std::string(value));
-    return refusal;
-  }
-  std::vector<ActiveFault> List() const override { return active; }
-  bool Clear(uint64_t id) override {
-    return std::erase_if(active, [id](const ActiveFault& f) { return f.id == id; }) != 0;
-  }
-  size_t ClearAll() override {
-    const size_t count = active.size();
-    active.clear();
-    return count;
-  }
-  std::vector<FaultEvent> Events() const override {
-    return {{.wall_ms = 1, .what = "first"}, {.wall_ms = 2, .what = "second", .from = 1, .to = 3}};
-  }
-
-  Status refusal;
-  std::vector<ActiveFault> active;
-  std::vector<std::string> disk;
-};
-
 class FaultTest : public ServerCommandTest {
  protected:
-  void SetUp() override { server.view.faults = &faults; }
-  const FaultOrder& Last() const { return faults.active.back().order; }
-  FakeFaults faults;
+  FaultTest() { server.view.faults = &faults; }
+  kiwi::server::FaultOrder Last() const { return faults.List().back().order; }
+
+  kiwi::server::Faults faults{&clock, {.node = 2, .probability = 0.75, .amounts = {{"delay", 77}}}};
 };
 
-TEST_F(FaultTest, AllIsRefusedUnlessEnabledFromTheStart) {
+TEST_F(FaultTest, RefusedUnlessEnabledAtStartup) {
   server.view.faults = nullptr;
   for (const char* line :
        {"FAULT.INJECT crash", "FAULT.LIST", "FAULT.CLEAR", "FAULT.LOG", "FAULT.DISK clear 1"}) {
@@ -52,7 +23,7 @@ TEST_F(FaultTest, AllIsRefusedUnlessEnabledFromTheStart) {
   }
 }
 
-TEST_F(FaultTest, FaultsOfLinksNameDirectionAndProbability) {
+TEST_F(FaultTest, LinkFaultsTakeDirectionAndProbability) {
   EXPECT_EQ(Do("FAULT.INJECT Partition from 1 to 2"), "1");
   EXPECT_EQ(Last().kind, "partition");
   EXPECT_EQ(Last().from, 1U);
@@ -66,7 +37,7 @@ TEST_F(FaultTest, FaultsOfLinksNameDirectionAndProbability) {
   EXPECT_EQ(Last().amount, 7);
 }
 
-TEST_F(FaultTest, WhatIsLeftOutIsTheConfigurations) {
+TEST_F(FaultTest, OmittedValuesComeFromTheConfiguration) {
   Do("FAULT.INJECT delay");
   EXPECT_EQ(Last().amount, 77);
   EXPECT_EQ(Last().probability, 0.75);
@@ -74,10 +45,10 @@ TEST_F(FaultTest, WhatIsLeftOutIsTheConfigurations) {
   EXPECT_EQ(Last().amount, 5);
   EXPECT_EQ(Last().probability, 1.0);
   Do("FAULT.INJECT partition from 1 to 2");
-  EXPECT_EQ(Last().probability, 1.0) << "a partition is always whole";
+  EXPECT_EQ(Last().probability, 1.0) << "a partition drops every message";
 }
 
-TEST_F(FaultTest, WhatMakesNoSenseIsRefusedWithTheUsage) {
+TEST_F(FaultTest, InvalidArgumentsAreRefusedWithTheUsage) {
   constexpr std::string_view kWrong = "-ERR syntax error, or a value out of range; usage: ";
   for (const char* line :
        {"drop probability 2", "drop 5", "delay 0", "partition probability 0.5", "partition from 0",
@@ -85,16 +56,19 @@ TEST_F(FaultTest, WhatMakesNoSenseIsRefusedWithTheUsage) {
     EXPECT_EQ(Do(std::string("FAULT.INJECT ") + line).substr(0, kWrong.size()), kWrong) << line;
   }
   EXPECT_EQ(Do("FAULT.INJECT earthquake").substr(0, 19), "-ERR unknown fault;");
-  EXPECT_TRUE(faults.active.empty());
-  faults.refusal = {StatusCode::kUnavailable, "needs the file layer"};
-  EXPECT_EQ(Do("FAULT.INJECT slow-disk"), "-ERR needs the file layer");
+  EXPECT_TRUE(faults.List().empty());
 }
 
-TEST_F(FaultTest, DiskFaultsHaveTheirOwnCommand) {
+TEST_F(FaultTest, DiskFaultsNeedTheFileLayer) {
   EXPECT_EQ(Do("FAULT.DISK fail-sync 3"), "OK");
-  EXPECT_EQ(faults.disk, std::vector<std::string>{"fail-sync 3"});
-  faults.refusal = {StatusCode::kUnavailable, "needs the file layer"};
-  EXPECT_EQ(Do("FAULT.DISK fail-sync 3"), "-ERR needs the file layer");
+  EXPECT_EQ(Do("FAULT.DISK fail-sync often").substr(0, 4), "-ERR");
+
+  kiwi::server::Faults without_layer(&clock, {.node = 2, .fault_fs = false});
+  server.view.faults = &without_layer;
+  const std::string needs =
+      " needs fault.file-layer auto or yes in the configuration, and a restart";
+  EXPECT_EQ(Do("FAULT.INJECT slow-disk"), "-ERR slow-disk" + needs);
+  EXPECT_EQ(Do("FAULT.DISK fail-sync 3"), "-ERR fail-sync" + needs);
 }
 
 TEST_F(FaultTest, FaultsAreListedAndCleared) {
@@ -106,7 +80,8 @@ TEST_F(FaultTest, FaultsAreListedAndCleared) {
   EXPECT_EQ(Do("FAULT.CLEAR"), "1");
   EXPECT_EQ(Do("FAULT.LIST"), "[]");
   EXPECT_EQ(Do("FAULT.LOG 1"),
-            "[[\"time\", 2, \"event\", \"second\", \"from\", \"1\", \"to\", \"3\"]]");
+            "[[\"time\", 1700000000000, \"event\", \"clear slow-disk id=2\", \"from\", \"2\", "
+            "\"to\", \"2\"]]");
 }
 
 }  // namespace

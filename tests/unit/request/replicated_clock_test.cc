@@ -1,4 +1,4 @@
-// The clock that decides expiry, across restarts of an engine whose wall clock the test sets.
+// Tests the clock that decides expiry, across restarts of an engine with a manual wall clock.
 #include <gtest/gtest.h>
 
 #include <memory>
@@ -11,7 +11,7 @@
 #include "testing/temp_dir.h"
 #include "testing/wait.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 constexpr int64_t kStartMs = 1'700'000'000'000;
@@ -22,18 +22,18 @@ class ReplicatedClock : public ::testing::Test {
   void SetUp() override { Open(); }
   void Open() {
     engine_.reset();
-    request::EngineOptions options;
+    EngineOptions options;
     options.dir = folder_.path();
     options.node.core.id = 1;
     options.node.fsync = raft::FsyncMode::kNo;
-    auto opened = request::Engine::Open(options, &clock_);
+    auto opened = Engine::Open(options, &clock_);
     ASSERT_TRUE(opened.ok()) << opened.status().ToString();
     engine_ = std::move(*opened);
     engine_->node().SetScheduler([](bool) {});
     ASSERT_TRUE(engine_->node().Start().ok());
   }
   std::string Write(const std::vector<std::string>& args) {
-    return request::ToResp(request::ExecuteInternalWrite(engine_->node(), 0, args));
+    return ToResp(ExecuteInternalWrite(engine_->node(), 0, args));
   }
   bool Exists(std::string_view key) {
     keyspace::StripeSet stripes;
@@ -52,10 +52,10 @@ class ReplicatedClock : public ::testing::Test {
 
   const kiwi::testing::TempDir folder_;
   ManualClock clock_{kStartMs};
-  std::unique_ptr<request::Engine> engine_;
+  std::unique_ptr<Engine> engine_;
 };
 
-TEST_F(ReplicatedClock, SurvivesARestartBehindACompactedLogWithTheWallClockSetBack) {
+TEST_F(ReplicatedClock, SurvivesARestartAfterCompactionWithTheWallClockSetBack) {
   EXPECT_EQ(Write({"set", "k", "v", "px", "1000"}), "+OK\r\n");
   EXPECT_TRUE(Exists("k"));
   clock_.AdvanceMs(1000);
@@ -125,7 +125,7 @@ TEST_F(ReplicatedClock, KeysAgeWhileTheServerIsStopped) {
   EXPECT_FALSE(Exists("hour"));
 }
 
-TEST_F(ReplicatedClock, AProposedExpiryDeletesOnlyWhatTheLogSeesExpired) {
+TEST_F(ReplicatedClock, AProposedExpiryUsesTheTimeOfTheLog) {
   Write({"set", "k", "v", "px", "1000"});
   clock_.AdvanceMs(999);
   EXPECT_EQ(Write({"_expire", "k"}), ":0\r\n") << "as proposed by a node whose clock is ahead";
@@ -136,4 +136,4 @@ TEST_F(ReplicatedClock, AProposedExpiryDeletesOnlyWhatTheLogSeesExpired) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -3,7 +3,7 @@
 namespace kiwi::commands {
 namespace {
 
-class PubsubCommandTest : public ServerCommandTest {};
+using PubsubCommandTest = ServerCommandTest;
 
 TEST_F(PubsubCommandTest, SubscribingCountsChannelsAndPatternsTogether) {
   EXPECT_EQ(Do("SUBSCRIBE a"), "[\"subscribe\", \"a\", 1]");
@@ -17,7 +17,7 @@ TEST_F(PubsubCommandTest, SubscribingCountsChannelsAndPatternsTogether) {
   EXPECT_EQ(Do("SUNSUBSCRIBE"), "[\"sunsubscribe\", \"a\", 0]");
 }
 
-TEST_F(PubsubCommandTest, PingOfASubscribedClientIsAMessage) {
+TEST_F(PubsubCommandTest, SubscribersGetPongAsAMessage) {
   Do("SUBSCRIBE a");
   EXPECT_EQ(Do("PING"), "[\"pong\", \"\"]");
   EXPECT_EQ(Do("PING x"), "[\"pong\", \"x\"]");
@@ -25,14 +25,14 @@ TEST_F(PubsubCommandTest, PingOfASubscribedClientIsAMessage) {
   EXPECT_EQ(Do("PING"), "PONG");
 }
 
-TEST_F(PubsubCommandTest, WhatNeedsAReplyOfItsOwnIsRefusedInTransactions) {
+TEST_F(PubsubCommandTest, TransactionsRefuseSsubscribeAndMonitor) {
   session.transaction = true;
   EXPECT_EQ(Do("SSUBSCRIBE a"), "-ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client");
   EXPECT_EQ(Do("MONITOR"), "-ERR MONITOR isn't allowed for DENY BLOCKING client");
   EXPECT_EQ(Do("SUBSCRIBE a"), "[\"subscribe\", \"a\", 1]");
 }
 
-TEST_F(PubsubCommandTest, PublishSaysHowManyListen) {
+TEST_F(PubsubCommandTest, PublishReturnsTheNumberOfReceivers) {
   EXPECT_EQ(Do("PUBLISH a x"), "1");
   EXPECT_EQ(Do("SPUBLISH b y"), "2");
   EXPECT_EQ(std::get<0>(server.channels.published[1]), SubscriptionKind::kShardChannel);

@@ -1,4 +1,4 @@
-// The membership of a server that runs in this process.
+// Tests membership on a whole server that runs in this process.
 #include <arpa/inet.h>
 #include <gtest/gtest.h>
 #include <sys/socket.h>
@@ -20,10 +20,10 @@
 #include "server/settings/settings_cluster.h"
 #include "testing/temp_dir.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 namespace {
 
-// A socket that is bound, so that its port is this test's; it may listen, and never accepts.
+// Reserves a port by binding a socket, which may listen but never accepts.
 class Port {
  public:
   enum class Use : uint8_t { kReserve, kListen };
@@ -35,8 +35,9 @@ class Port {
     address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     do {
       Close();
-      fd_ = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);      // else it counts as inherited
-      number_ = static_cast<int>(31'000 + random.Below(1'000));  // below those of clients
+      fd_ = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC,
+                   0);  // Without CLOEXEC it counts as inherited.
+      number_ = static_cast<int>(31'000 + random.Below(1'000));  // Below the ephemeral ports.
       address.sin_port = htons(static_cast<uint16_t>(number_));
     } while (bind(fd_, reinterpret_cast<sockaddr*>(&address), sizeof address) != 0);
     if (use == Use::kListen) {
@@ -60,7 +61,7 @@ class Port {
 
 int FreePort() { return Port(Port::Use::kReserve).number(); }
 
-bool SomebodyListens(int port) {
+bool IsListening(int port) {
   const int fd = socket(AF_INET, SOCK_STREAM, 0);
   sockaddr_in address{};
   address.sin_family = AF_INET;
@@ -71,7 +72,7 @@ bool SomebodyListens(int port) {
   return connected;
 }
 
-// Makes the directory that of node 1 in a new cluster of three, whose other members never answer.
+// Prepares `dir` for node 1 of a new cluster of three, whose other members never answer.
 void TakeFoundingRecord(const std::string& dir, int raft_port) {
   std::vector<identity::Surveyed> founders(3);
   for (size_t i = 0; i < founders.size(); ++i) {
@@ -86,7 +87,7 @@ void TakeFoundingRecord(const std::string& dir, int raft_port) {
   ASSERT_TRUE(datadir::WriteIdentity(dir, datadir::IdentityFor(*founders[0].view, 1, record)).ok());
 }
 
-// A server as main creates it, which is a member of a cluster.
+// A member of a cluster, created as main does.
 class Member {
  public:
   explicit Member(const std::string& more = "") : raft_port_(FreePort()) {
@@ -97,12 +98,12 @@ class Member {
     std::filesystem::create_directory(dir_.Child("data"));
     TakeFoundingRecord(dir_.Child("data"), raft_port_);
     config_ = config::Config::Parse(text, "k.conf", {}).value();
-    ServerOptions options = MakeServerOptions(*config_);
-    EXPECT_TRUE(SetUpCluster(*config_, &options).ok());
-    server_ = std::make_unique<Server>(
+    server::ServerOptions options = server::MakeServerOptions(*config_);
+    EXPECT_TRUE(server::SetUpCluster(*config_, &options).ok());
+    server_ = std::make_unique<server::Server>(
         options, request::Engine::Open(options.engine, &SystemClock()).value(), config_.get(),
-        &SystemClock(), ProcessHooks{.request_shutdown = [] {}, .request_restart = [] {}});
-    BindSettings(config_.get(), server_.get());
+        &SystemClock(), server::ProcessHooks{.request_shutdown = [] {}, .request_restart = [] {}});
+    server::BindSettings(config_.get(), server_.get());
     started_ = server_->Start();
   }
   ~Member() { server_->Stop(); }
@@ -110,13 +111,13 @@ class Member {
   Status started() const { return started_; }
   int raft_port() const { return raft_port_; }
   raft::Node& node() { return server_->parts().engine->node(); }
-  membership::Cluster& cluster() { return *server_->parts().cluster; }
+  Cluster& cluster() { return *server_->parts().cluster; }
 
  private:
   testing::TempDir dir_;
   const int raft_port_;
   std::unique_ptr<config::Config> config_;
-  std::unique_ptr<Server> server_;
+  std::unique_ptr<server::Server> server_;
   Status started_;
 };
 
@@ -124,7 +125,7 @@ class Member {
 TEST(Membership, OneMemberCannotRetireAnother) {
   Member member;
   ASSERT_TRUE(member.started().ok()) << member.started().ToString();
-  membership::Cluster& cluster = member.cluster();
+  Cluster& cluster = member.cluster();
   for (const raft::NodeId by : {2, 2, 99}) {
     cluster.router().OnToldRemoved(by);
     EXPECT_FALSE(cluster.removed()) << "told by " << by;
@@ -133,7 +134,7 @@ TEST(Membership, OneMemberCannotRetireAnother) {
   without.voters = {2, 3};
   std::erase_if(without.members, [](const raft::Member& known) { return known.id == 1; });
   ++without.index;
-  cluster.router().OnService(2, membership::kRemovedKind, Encode(without));
+  cluster.router().OnService(2, kRemovedKind, Encode(without));
   EXPECT_FALSE(cluster.removed()) << "node 2 does not lead";
   cluster.router().OnPeerIdentity({.id = 2, .knows = member.node().incarnation()});
   cluster.router().OnToldRemoved(3);
@@ -143,12 +144,12 @@ TEST(Membership, OneMemberCannotRetireAnother) {
 }
 
 // The services behind the raft port are destroyed before the transport.
-TEST(Membership, AStartThatFailsLateClosesTheRaftPort) {
+TEST(Membership, AFailedStartClosesTheRaftPort) {
   const Port taken(Port::Use::kListen);
   const Member member("[metrics]\nport = " + std::to_string(taken.number()) + "\n");
   EXPECT_FALSE(member.started().ok());
-  EXPECT_FALSE(SomebodyListens(member.raft_port()));
+  EXPECT_FALSE(IsListening(member.raft_port()));
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

@@ -1,5 +1,5 @@
-// What a node does with a snapshot: it is staged beside the present state, counts once the log says
-// so, and takes the present state's place while clients read. A crash anywhere leaves one of the two.
+// Tests how a node installs a snapshot. The node stages it beside the current state, records it in the log, and swaps
+// the states while clients read. A crash at any point leaves one of the two states.
 #include "datadir/snapshot_keeper.h"
 
 #include <gtest/gtest.h>
@@ -19,10 +19,14 @@
 #include "storage/kv/backend_files.h"
 #include "testing/temp_dir.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
 namespace {
 
 namespace fs = std::filesystem;
+using backup::BackupInfo;
+using backup::BackupPath;
+using backup::StageClone;
+using backup::WriteBackup;
 using Digest = std::array<uint8_t, 20>;
 
 constexpr size_t kChunkBytes = 32 << 10;
@@ -34,7 +38,7 @@ Digest DigestOf(request::Engine& engine) {
   return engine.keyspace().Digest(0);
 }
 
-// Keys as the applier would write them, then a checkpoint that says so.
+// Writes keys as the applier would, and then a checkpoint at `index`.
 void WriteState(request::Engine& engine, const std::string& prefix, int keys, raft::LogIndex index,
                 raft::Term term) {
   keyspace::StripeSet all;
@@ -87,12 +91,12 @@ class SnapshotKeeperTest : public ::testing::TestWithParam<std::string> {
   }
   bool durable() const { return GetParam() != "memory"; }
   std::vector<std::string> States(const std::string& name) const {
-    return datadir::ListStateDirs(dir_.Child(name));
+    return ListStateDirs(dir_.Child(name));
   }
   std::unique_ptr<raft::SnapshotReader> OpenSent() {
     return sender_->applier().OpenSnapshot(kChunkBytes).value();
   }
-  // What the node does with a stage that is complete: the log's batch.
+  // Records a complete stage in the log, as the node does.
   static Status Record(request::Engine& engine, const raft::SnapshotStage& stage) {
     const raft::HardState hard_state{.term = stage.meta().term, .commit = stage.meta().index};
     raft::LogBatch batch;
@@ -107,7 +111,7 @@ class SnapshotKeeperTest : public ::testing::TestWithParam<std::string> {
   Digest sent_{};
 };
 
-TEST_P(SnapshotKeeperTest, ASnapshotIsInstalledWhileClientsReadAndARestartFindsIt) {
+TEST_P(SnapshotKeeperTest, InstallsWhileClientsReadAndSurvivesARestart) {
   auto receiver = Open("receiver");
   WriteState(*receiver, "old", 500, 20, 2);
   const Digest old = DigestOf(*receiver);
@@ -150,7 +154,7 @@ TEST_P(SnapshotKeeperTest, ASnapshotIsInstalledWhileClientsReadAndARestartFindsI
   EXPECT_EQ(DigestOf(*receiver), after);
 }
 
-TEST_P(SnapshotKeeperTest, AReaderGoesOnWhenItsStateIsReplaced) {
+TEST_P(SnapshotKeeperTest, AReaderContinuesAfterItsStateIsReplaced) {
   auto receiver = Open("receiver");
   WriteState(*receiver, "old", 2000, 20, 2);
   const Digest old = DigestOf(*receiver);
@@ -170,7 +174,7 @@ TEST_P(SnapshotKeeperTest, AReaderGoesOnWhenItsStateIsReplaced) {
   EXPECT_EQ(DigestOf(*third), old);
 }
 
-TEST_P(SnapshotKeeperTest, ASnapshotThatWouldNotLoadIsRefusedBeforeTheOldKeysGo) {
+TEST_P(SnapshotKeeperTest, AnUnloadableSnapshotIsRefusedAndTheOldKeysStay) {
   // These blocks have right checksums, but the first one counts keys that the others lack.
   const auto sent = sender_->snapshots().OpenCheckpoint().value();
   const auto files = storage::OpenMemoryFiles();
@@ -202,7 +206,7 @@ TEST_P(SnapshotKeeperTest, AShutdownDoesNotWaitForTheCheckOfASnapshot) {
   EXPECT_EQ(stage->Finish().code(), StatusCode::kAborted);
 }
 
-TEST_P(SnapshotKeeperTest, AStageGivenUpLeavesNothingBehind) {
+TEST_P(SnapshotKeeperTest, AnAbandonedStageLeavesNoFiles) {
   auto receiver = Open("receiver");
   const Digest old = DigestOf(*receiver);
   {
@@ -217,7 +221,7 @@ TEST_P(SnapshotKeeperTest, AStageGivenUpLeavesNothingBehind) {
   }
 }
 
-TEST_P(SnapshotKeeperTest, AFinishedStageThatTheLogDoesNotTakeLeavesNothingBehind) {
+TEST_P(SnapshotKeeperTest, AStageThatTheLogRejectsLeavesNoFiles) {
   auto receiver = Open("receiver");
   auto stage = receiver->applier().StageSnapshot().value();
   Transfer(*OpenSent(), *stage);
@@ -241,7 +245,7 @@ INSTANTIATE_TEST_SUITE_P(Backends, SnapshotKeeperTest,
 
 class SnapshotCrash : public SnapshotKeeperTest {
  protected:
-  // A receiver on files that a crash cuts the power of; its old state is a checkpoint at 20.
+  // Opens a receiver whose files can lose power.
   std::unique_ptr<request::Engine> OpenOnFaultFs(const std::string& name) {
     request::EngineOptions options = Options(name);
     options.fault_fs = &fault_fs_;
@@ -250,8 +254,8 @@ class SnapshotCrash : public SnapshotKeeperTest {
     EXPECT_TRUE(engine.ok()) << engine.status().ToString();
     return engine.ok() ? std::move(*engine) : nullptr;
   }
-  Status Stage(const std::string& backup) {
-    return StageClone(Options("restored"), {.path = backup}, /*users=*/nullptr, &SystemClock());
+  Status Stage(const std::string& file) {
+    return StageClone(Options("restored"), {.path = file}, /*users=*/nullptr, &SystemClock());
   }
   storage::FaultInjectionFs fault_fs_;
 };
@@ -312,7 +316,7 @@ TEST_P(SnapshotCrash, AFullDiskRefusesAStageAndKeepsNothingOfIt) {
   EXPECT_TRUE(receiver->applier().StageSnapshot().ok());
 }
 
-TEST_P(SnapshotCrash, CheckpointsGoOnOnceAFullDiskHasSpace) {
+TEST_P(SnapshotCrash, CheckpointsResumeOnceAFullDiskHasSpace) {
   auto receiver = OpenOnFaultFs("receiver");
   WriteState(*receiver, "old", 300, 20, 2);
   raft::SnapshotMeta meta{.index = 21, .term = 2, .membership = {}};
@@ -335,7 +339,7 @@ TEST_P(SnapshotCrash, CheckpointsGoOnOnceAFullDiskHasSpace) {
   EXPECT_EQ(DigestOf(*receiver), before);
 }
 
-TEST_P(SnapshotCrash, AStateThatTheLogNamesAndIsNotThereIsDamage) {
+TEST_P(SnapshotCrash, AMissingStateIsReportedAsDamage) {
   {
     auto receiver = Open("receiver");
     raft::SnapshotMeta meta{.index = 9, .term = 1, .membership = {}};
@@ -350,7 +354,7 @@ TEST_P(SnapshotCrash, AStateThatTheLogNamesAndIsNotThereIsDamage) {
   EXPECT_EQ(States("receiver"), std::vector<std::string>{"state"}) << "and nothing is removed";
 }
 
-TEST_P(SnapshotCrash, TheEvidenceAndTheMarkOfADivergenceOutliveLaterCheckpoints) {
+TEST_P(SnapshotCrash, DivergenceEvidenceAndMarkSurviveCheckpoints) {
   auto store = sender_->snapshots().store();
   store->SetDiverged(true);
   ASSERT_TRUE(store->SyncDiverged().ok());
@@ -364,14 +368,13 @@ TEST_P(SnapshotCrash, TheEvidenceAndTheMarkOfADivergenceOutliveLaterCheckpoints)
   const auto file = keyspace::CheckpointFile::Open(*storage::OpenBackendFiles(folder).value(),
                                                    evidence.filename());
   EXPECT_EQ(file.value()->meta().applied_index, 500u);
-  EXPECT_TRUE(datadir::StateStore::Open(request::StateOptionsOf(Options("sender"), 0), "state")
-                  .value()
-                  ->diverged());
+  EXPECT_TRUE(
+      StateStore::Open(request::StateOptionsOf(Options("sender"), 0), "state").value()->diverged());
 }
 
 // --- backups ---
 
-TEST_P(SnapshotCrash, ABackupBecomesADataDirectoryOfItsOwn) {
+TEST_P(SnapshotCrash, ABackupRestoresIntoANewDataDirectory) {
   const std::string file = dir_.Child("backup");
   const BackupInfo info = WriteBackup(sender_->snapshots(), file).value();
   EXPECT_EQ(info.index, 500u);
@@ -428,4 +431,4 @@ INSTANTIATE_TEST_SUITE_P(Backends, SnapshotCrash,
                          [](const auto& engine) { return engine.param; });
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::datadir
