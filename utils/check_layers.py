@@ -25,7 +25,7 @@ def read_layers(path):
 
 
 def layer_of(path, layers):
-    """The row that owns a file: the longest listed folder above it; None if there is none."""
+    """Returns the row of the closest listed folder above a file, or None."""
     parts = path.split("/")[:-1]
     while parts:
         if "/".join(parts) in layers:
@@ -50,7 +50,7 @@ def read_modules(folder):
 
 
 def find_cycle(modules):
-    """A list of modules of which each includes the next, and the last one the first; empty if there is none."""
+    """Returns modules that include each other in a cycle, in order, or an empty list."""
     done = set()
 
     def visit(name, path):

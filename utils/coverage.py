@@ -37,12 +37,12 @@ class File:
             self.branches[key] = self.branches.get(key, 0) + branch["count"]
 
     def counts(self):
-        """lines run, lines, branches taken, branches"""
+        """Returns (lines run, lines, branches taken, branches)."""
         return [sum(1 for n in self.lines.values() if n), len(self.lines),
                 sum(1 for n in self.branches.values() if n), len(self.branches)]
 
     def missing(self):
-        """(line number, what) for each line never run and each line with a branch never taken"""
+        """Returns (line number, kind) for each line that never ran, or has a branch that was never taken."""
         out = [(number, "never run") for number, count in self.lines.items() if not count]
         untaken = collections.Counter(number for (number, _), n in self.branches.items()
                                       if not n and self.lines[number])

@@ -1,18 +1,18 @@
-"""`make bench ARGS="--against OLD_BINARY"`: two builds of Kiwi by turns, to see whether a change made it slower.
+"""`make bench ARGS="--against OLD_BINARY"`: compares two builds of Kiwi, to see whether a change made it slower.
 
-Each round measures both, in changing order; what counts is the ratio of a round, because the machine's
-speed drifts from one round to the next. The interval holds the true median ratio with a confidence of at
-least 95 %, whatever the figures' distribution: it lies between two of the sorted ratios.
+Each round measures both builds, in alternating order. Only the ratio within a round counts, because the machine's speed
+drifts between rounds. The interval lies between two of the sorted ratios, and contains the true median ratio with at
+least 95 % confidence, whatever the distribution.
 """
 import math
 import statistics
 
 ROUNDS = 15
-SLOWER = 0.98  # an interval wholly below it says that the new build is slower
+SLOWER = 0.98  # The new build is slower if the whole interval lies below this ratio.
 
 
 def median_interval(values, confidence=0.95):
-    """The k-th smallest and the k-th largest value, k as large as the confidence allows."""
+    """Returns the k-th smallest and the k-th largest value, for the largest k that the confidence allows."""
     ordered, n = sorted(values), len(values)
     below, k = 0.0, 0
     while k < n // 2:
@@ -26,7 +26,7 @@ def median_interval(values, confidence=0.95):
 
 
 def judge(name, figures):
-    """A line for people, and whether the new build is slower for sure."""
+    """Returns a line to print, and whether the new build is significantly slower."""
     ratios = [new / old for old, new in zip(figures["old"], figures["new"])]
     low, high = median_interval(ratios)
     slower = high < SLOWER

@@ -1,4 +1,4 @@
-"""The judgement of two builds: intervals from known figures."""
+"""Checks the comparison of two builds with known figures."""
 import math
 
 import against
@@ -8,7 +8,7 @@ def test_fifteen_rounds_take_the_fourth_value_from_each_end():
     assert against.median_interval(range(1, 16)) == (4, 12)
 
 
-def test_too_few_rounds_say_nothing():
+def test_too_few_rounds_give_no_verdict():
     assert against.median_interval([1, 1, 1]) == (-math.inf, math.inf)
 
 

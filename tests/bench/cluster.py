@@ -3,7 +3,7 @@
 
 SET throughput and latency at 50 connections, 64-byte values, pipeline 1 and 16; everything is synced
 before it is acknowledged (raft.fsync always; etcd's default; appendfsync always, one master and two
-replicas, WAIT 1 behind each pipeline). All nine processes are up, only one cluster is driven at a time;
+replicas, WAIT 1 after each pipeline). All nine processes are up, only one cluster is driven at a time;
 the order changes from round to round. Then the time without service: after kill -9 of Kiwi's leader,
 and at a graceful transfer. The tables of docs/performance-details.md are rewritten.
 """
@@ -31,7 +31,7 @@ from testing.wait import join_all, wait_until
 CONNECTIONS = 50
 DEPTHS = (1, 16)
 SYSTEMS = ("kiwi", "redis", "etcd")
-# What the project asks: Kiwi's rate : the other's, by depth.
+# The targets: Kiwi's rate divided by the other system's, by pipeline depth.
 TARGETS = {("etcd", 1): 6.0, ("etcd", 16): 15.0, ("redis", 1): 1.6, ("redis", 16): 2.5}
 # Time without service: median and worst.
 KILL_SECONDS_WANTED = (0.6, 0.8)
@@ -140,7 +140,7 @@ def drive(args, cluster, depth):
 
 
 def throughput(args, systems, folder):
-    """{system: {depth: [figures, …]}}, by turns."""
+    """Measures the systems in turn, and returns {system: {depth: [figures, …]}}."""
     clusters = {name: CLUSTERS[name](args, folder) for name in systems}
     figures = {name: {depth: [] for depth in DEPTHS} for name in systems}
     try:
@@ -149,7 +149,7 @@ def throughput(args, systems, folder):
         for i in range(args.rounds):
             for depth in DEPTHS:
                 for name in systems[i % len(systems):] + systems[:i % len(systems)]:
-                    time.sleep(1.0)  # what the one before left to do
+                    time.sleep(1.0)  # Lets the previous system finish its work.
                     got = drive(args, clusters[name], depth)
                     figures[name][depth].append(got)
                     print(f"{name:6} P={depth:<3} {got['rate'] / 1e3:8.1f} k/s  p50 {got['p50_ms']:7.2f} ms  "
@@ -161,7 +161,7 @@ def throughput(args, systems, folder):
 
 
 class Prober(threading.Thread):
-    """One client of one node that writes all the time, and remembers when it was answered OK."""
+    """Writes to one node continuously, and records the time of each OK."""
 
     def __init__(self, node):
         super().__init__(daemon=True)
@@ -183,7 +183,7 @@ class Prober(threading.Thread):
 
 
 def longest_gap(cluster, disturb):
-    """Seconds in which no client of any node was answered OK, around disturb(leader)."""
+    """Calls disturb(leader), and returns the seconds in which no client of any node got an OK."""
     leader = cluster.wait_serving(60)
     probers = [Prober(node) for node in cluster.servers]
     for prober in probers:

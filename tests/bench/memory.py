@@ -27,7 +27,7 @@ PART = 100  # Elements in one command.
 
 
 def element(i, size):
-    return b"e%07d" % (i * 7919 % 10_000_000) + b"x" * (size - 8)  # They do not come in order.
+    return b"e%07d" % (i * 7919 % 10_000_000) + b"x" * (size - 8)  # Shuffles the order.
 
 
 def add(kind, key, numbers, size):
@@ -85,7 +85,7 @@ def fill_and_flush(server, commands):
 
 
 def bytes_of(server, commands):
-    """Kiwi's log may take or free buffers at any time. So a figure is measured again if its own count disagrees."""
+    """Repeats a measurement that disagrees with the dataset's own count, because Kiwi's log may resize its buffers."""
     figures = []
     while len(figures) < 3:
         freed, counted = fill_and_flush(server, commands)
@@ -96,7 +96,7 @@ def bytes_of(server, commands):
 
 
 def measure(bases, kind, count, size):
-    """Returns the bytes a key of each server, filled and emptied. `bases` maps servers to their fixed costs."""
+    """Returns each server's bytes per key, filled and emptied. `bases` maps servers to their fixed costs."""
     keys = [f"{KEY_TAG}:{i:08}" for i in range(max(1, min(ELEMENTS_MAX, BYTES_MAX // size) // count))]
     fill = [command for key in keys for at in range(0, count, PART)
             for command in add(kind, key, range(at, min(at + PART, count)), size)]

@@ -2,7 +2,7 @@
 import math
 
 COLOURS = ("#2e7d32", "#1565c0", "#c62828", "#6a1b9a", "#ef6c00")
-WIDTH, HEIGHT = 250, 140  # This is the size of one panel.
+WIDTH, HEIGHT = 250, 140  # The size of one panel.
 LEFT, TOP, STEP = 50, 50, 305
 ROW = TOP + HEIGHT + 40
 PANELS = (("rate", "thousand a second"), ("p99_ms", "p99, ms"), ("max_ms", "longest wait, ms"))

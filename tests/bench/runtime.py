@@ -30,7 +30,7 @@ from testing.server import Server
 from testing.wait import join_all, wait_until
 
 KEYS = 200_000
-# Functions that record figures or write log lines.
+# Functions that record metrics or write log lines.
 RECORDS = re.compile(r"Executor::(Record|CountLap|EndLap)|RecordStages|StageBlock|StatsBlock|StallWatch|MetricsService|"
                      r"spdlog|fmt::")
 HASH_FIELDS = {"big": 10_000, "mid": 1000, "small": 10}
@@ -39,7 +39,7 @@ DOCUMENT = paths.ROOT / "docs" / "performance-details.md"
 # The flood: O(N) commands on their own connections, and pipelines of SETs.
 FLOOD = (f"scans:priority={{low}},connections=50,mix=keys+hmid*4+scan*4,keys={KEYS}",
          f"sets:priority={{low}},connections=50,depth=50,mix=set,keys={KEYS}")
-HIGH_RATE = 300  # pipelines a second of each kind
+HIGH_RATE = 300  # Pipelines per second, for each kind.
 HIGH_KINDS = ("get", "set", "hget")
 HIGH = tuple(f"{kind}:priority={{high}},connections=4,rate={HIGH_RATE},mix={kind},keys={KEYS}"
              for kind in HIGH_KINDS)
@@ -75,7 +75,7 @@ class Bench:
     def mixed_load(self, server, priorities, seconds):
         levels = {"low": "low", "high": "high"} if priorities else {"low": "normal", "high": "normal"}
         flood = self.load(server, seconds + 0.6, [c.format(**levels) for c in FLOOD], "--warm-up", "0.4")
-        time.sleep(0.5)  # the flood runs
+        time.sleep(0.5)  # Lets the flood start.
         high = self.load(server, seconds, [c.format(**levels) for c in HIGH], "--warm-up", "0.3").result()
         return {**flood.result(), **high}
 
@@ -98,7 +98,7 @@ class Bench:
         return report.cost(("priority", "plain"), figures, 0.05, report.channel_alone(alone))
 
     def metrics(self):
-        """The part of the server's processor time in functions that record figures and write log lines."""
+        """Measures the share of the server's CPU time that goes to metrics and logging."""
         perf = shutil.which("perf")
         if perf is None:
             print("perf is not installed: left out")
@@ -127,14 +127,14 @@ class Bench:
         return sum(float(percent) for percent, symbol in percents if RECORDS.search(symbol))
 
     def micro(self, program):
-        """Medians of a Google Benchmark program, by name."""
+        """Runs a Google Benchmark program, and returns its medians by name."""
         done = subprocess.run([program, "--benchmark_format=json", "--benchmark_min_time=0.1",
                                "--benchmark_repetitions=9", "--benchmark_enable_random_interleaving=true"],
                               check=True, capture_output=True, text=True, timeout=300)
         return {b["run_name"]: b for b in json.loads(done.stdout)["benchmarks"] if b.get("aggregate_name") == "median"}
 
     def compare(self, sides):
-        """Two servers side by side, by turns; by load the rates, and CPU seconds a million commands."""
+        """Measures two servers in turn. Returns the rates and the CPU seconds per million commands, by load."""
         servers = {side: self.server({"raft.fsync": "no", **how.get("options", {})}, how.get("binary"))
                    for side, how in sides.items()}
         loads = {"GET, pipeline 1": ("get", 1), "GET, pipeline 16": ("get", 16), "SET, pipeline 16": ("set", 16)}
@@ -225,7 +225,7 @@ class Bench:
 class Load:
     def __init__(self, command, seconds):
         self.seconds = seconds
-        # In a session of its own: the kernel shares the processors between sessions first.
+        # The kernel divides CPU time between sessions first, so this gets its own.
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
                                         stderr=subprocess.PIPE, text=True, start_new_session=True)
 
@@ -252,7 +252,7 @@ class Load:
 
 
 class Watcher(threading.Thread):
-    """Looks at INFO runtime twenty times a second, and remembers each resize once."""
+    """Polls INFO runtime twenty times a second, and records each resize once."""
 
     INTERVAL = 0.05
 
@@ -322,7 +322,7 @@ def redis_benchmark(server, test, pipeline, requests):
 
 
 def prefill(server):
-    """Keys as redis-benchmark names them, a hash that is long to read, and many that are not."""
+    """Writes the keys of redis-benchmark, one large hash, and many small ones."""
     with server.client(60) as client:
         for start in range(0, KEYS, 10000):
             client.pipeline([("SET", b"key:%012d" % i, b"v" * 64) for i in range(start, start + 10000)])
@@ -368,7 +368,7 @@ def main():
     if not chosen:
         parser.error(f"--only: there are {', '.join(parts)}")
     for part in chosen:
-        load = os.getloadavg()[0]  # what else the machine is doing
+        load = os.getloadavg()[0]  # The other load on the machine.
         begin = time.monotonic()
         block = parts[part]()
         if block is None:

@@ -6,11 +6,11 @@ import subprocess
 from report import cell, median, verdict
 
 PARTS = ("priority", "weighted", "channel", "metrics", "steps", "crowd")
-STEPS = (0.1, 0.4, 1.0, 0.6, 0.1, 0.1)  # parts of the full load
+STEPS = (0.1, 0.4, 1.0, 0.6, 0.1, 0.1)  # Fractions of the full load.
 SERIES_MS = 100
 WANTED_RATIO, REQUIRED_RATIO = 0.1, 0.5
 WANTED_REACTION_MS = 100
-WANTED_THREAD_SECONDS = 0.8  # of the fixed pools', at most
+WANTED_THREAD_SECONDS = 0.8  # The largest allowed ratio to the fixed pools.
 KIND_NAMES = {"all": "all together", "get": "GET", "set": "SET", "hget": "HGETALL of 10 fields"}
 # Two-sided 95 % points of Student's t, by degrees of freedom.
 STUDENT = {1: 12.71, 2: 4.30, 3: 3.18, 4: 2.78, 5: 2.57, 6: 2.45, 7: 2.36, 8: 2.31, 9: 2.26, 10: 2.23,
@@ -18,7 +18,7 @@ STUDENT = {1: 12.71, 2: 4.30, 3: 3.18, 4: 2.78, 5: 2.57, 6: 2.45, 7: 2.36, 8: 2.
 
 
 def write(path, part, text):
-    """Rewrites what stands between the part's two marks."""
+    """Replaces the text between the two markers of a part."""
     begin, end = f"<!-- runtime {part} begin -->", f"<!-- runtime {part} end -->"
     head, rest = path.read_text().split(begin)
     path.write_text(f"{head}{begin}\n{text}\n{end}{rest.split(end)[1]}")
@@ -81,7 +81,7 @@ def weighted(figures, rounds, seconds):
 # ---- what something costs
 
 def confidence(ratios):
-    """The mean of the ratios' logarithms and its 95 % interval, as ratios."""
+    """Returns the geometric mean of the ratios, and its 95 % interval."""
     logs = [math.log(r) for r in ratios]
     middle = statistics.mean(logs)
     if len(logs) < 2:
@@ -120,12 +120,12 @@ def cost(sides, figures, limit, more):
 
 
 def channel_alone(benchmarks):
-    """A push and a pop, in ns, medians of the repetitions."""
+    """Returns the median nanoseconds for a push and a pop."""
     times = {name.split("/")[0]: 1e9 / b["items_per_second"]
              for name, b in benchmarks.items() if "items_per_second" in b}
     plain, levels = times["BM_PlainQueue"], times["BM_ChannelThreeLevels"]
     more = levels - plain
-    # A batch passes the channel, not a command; a core passes so many batches a second at pipeline 1.
+    # The channel carries batches, not commands. This is one core's rate of batches at pipeline depth 1.
     batches = 100_000
     return ["", "Alone (tests/bench/priority_channel_bench.cc), "
             f"a push and a pop of one task: plain queue {plain:.0f} ns, "
@@ -136,7 +136,7 @@ def channel_alone(benchmarks):
 
 
 def metrics(shares):
-    """shares: by load, percent of the server's processor time, one for each round."""
+    """`shares` maps each load to its percentage of the server's CPU time in each round."""
     out = ["redis-benchmark, 50 connections, 64-byte values, sampled by perf.", "",
            "| percent of the server's processor time | figures and log lines | wanted | reached |",
            "|---|---:|---:|---|"]
@@ -199,7 +199,7 @@ def steps(figures, step_seconds):
 
 
 def plot_steps(run, folder):
-    """docs/runtime_steps.png and the data that it shows."""
+    """Writes docs/runtime_steps.png and the data that it shows."""
     data = folder / "runtime_steps.tsv"
     lines = ["second\toffered\tdone\tp99_get_ms\tp99_hgetall_ms\tqueued\tloops\tworkers"]
     gets, scans = run["load"]["gets"]["series"], run["load"]["scans"]["series"]

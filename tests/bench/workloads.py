@@ -3,12 +3,13 @@ from dataclasses import dataclass, field, replace
 
 KB = 1024
 CONNECTIONS = 50
-FIXED_RATE_CONNECTIONS = 500  # A request takes an idle one, so there must be enough for a slow reply.
+# Each request takes an idle connection, so there must be enough of them to cover a slow reply.
+FIXED_RATE_CONNECTIONS = 500
 SET, GET = ("1 SET {key} {value}",), ("1 GET {key}",)
 CACHE = ("9 GET {key}", "1 SET {missed} {value} EX {ttl}")
 LEADERBOARD = ("5 ZINCRBY board {score} {key}", "4 ZREVRANK board {key}", "1 ZREVRANGE board 0 9 WITHSCORES")
 
-# These are the options of Kiwi and of a peer for each kind of persistence.
+# The options of Kiwi and of a peer for each kind of persistence.
 PERSISTENCE = {
     "durable": ({"raft.fsync": "always"}, {"appendonly": "yes", "appendfsync": "always", "save": ""}),
     "cache": ({"raft.fsync": "no"}, {"appendonly": "no", "save": ""}),

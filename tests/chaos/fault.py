@@ -1,9 +1,9 @@
-"""One thing that goes wrong during a chaos run."""
-HEAL_SECONDS = 60  # a healed cluster serves again at the latest after this
+"""The base class of the faults in a chaos run."""
+HEAL_SECONDS = 60  # A healed cluster must serve again within this time.
 
 
 class Fault:
-    """start() returns what it did, for the log; heal() undoes it."""
+    """start() injects the fault and returns a description for the log. heal() undoes it."""
     alone = False
     least_nodes = 1
 
@@ -13,8 +13,10 @@ class Fault:
         self.settings = settings
 
     def some(self, leader_too=0.4):
-        """A random node; the leader more often than by chance, as it is the one that matters. None that another
-        fault has paused, where an order would wait until after the healing; so there may be none."""
+        """Returns a random node, with a bias for the leader, or None.
+
+        It skips paused nodes, because they would receive a command only after the healing.
+        """
         leader = self.cluster.claimed_leader()
         if leader and self.chance.random() < leader_too:
             return leader
@@ -22,7 +24,7 @@ class Fault:
         return self.chance.choice(awake) if awake else None
 
     def several(self):
-        """A node, a minority, or now and then all."""
+        """Returns one node, a minority, or occasionally all nodes."""
         nodes = sorted(self.cluster.servers, key=lambda n: n.id)
         draw = self.chance.random()
         if draw < 0.6 or len(nodes) < 3:

@@ -1,4 +1,4 @@
-"""Members that come, go, restart, and lose their disks."""
+"""Faults in which members join, leave, restart or lose their disks."""
 import random
 import shutil
 import time
@@ -15,8 +15,7 @@ def set_contacts(node, cluster):
 
 
 class Restart(Fault):
-    """Some members or all are stopped one after the other, and started in another order; with a checkpoint between
-    what they did last and the restart, or without."""
+    """Stops some or all members in turn, sometimes after a checkpoint, and starts them in a different order."""
 
     def start(self):
         nodes = self.chance.sample(sorted(self.cluster.servers, key=lambda n: n.id), len(self.cluster.nodes))
@@ -36,8 +35,7 @@ class Restart(Fault):
 
 
 class EmptiedDisk(Fault):
-    """A member comes back with its old configuration and an empty disk: it must not vote for a past that it has lost,
-    and joins again by itself."""
+    """Restarts a member with its old configuration and an empty disk. It must not vote, and must rejoin by itself."""
     alone = True
     least_nodes = 3
 
@@ -52,7 +50,7 @@ class EmptiedDisk(Fault):
         if "raft.join" in self.victim.args:
             set_contacts(self.victim, self.cluster)
         if self.chance.random() < 0.5:
-            self.victim.start(wait=False)  # beside other faults' healing, or later
+            self.victim.start(wait=False)  # Concurrently with the healing of other faults, or later.
         return what
 
     def heal(self):
@@ -134,7 +132,7 @@ class Replacement(Fault):
     def heal(self):
         cluster, victim = self.cluster, self.victim
         if not self.certain:
-            time.sleep(5.0)  # it may still take effect
+            time.sleep(5.0)  # The change may still take effect.
         still = wait_until(f"a leader after the removal of {victim.id}; {cluster.describe()}", cluster.voters,
                            HEAL_SECONDS, 0.1)
         if victim.id in still:
@@ -148,7 +146,7 @@ class Replacement(Fault):
         wait_until(f"{node.id} is a voter; {cluster.describe()}", lambda: node.id in cluster.voters(), HEAL_SECONDS,
                    0.1)
         self.settings["members_changed"]()
-        # What the members know of each other must survive their restart.
+        # The membership must survive a restart of the members.
         if self.chance.random() < 0.6:
             restart = Restart(cluster, self.chance, self.settings)
             restart.start()

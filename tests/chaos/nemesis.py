@@ -48,7 +48,7 @@ class Kill(Fault):
         for node in self.victims:
             if node.id in self.cluster.nodes and not node.alive():
                 node.start(wait=False)
-                # Now and then the recovery itself is hit.
+                # Sometimes a second kill interrupts the recovery.
                 if self.chance.random() < 0.15:
                     time.sleep(self.chance.uniform(0.0, 0.2))
                     node.kill()
@@ -69,7 +69,7 @@ class Pause(Fault):
 
 
 class LinkFault(Fault):
-    """Rules on directed pairs, told to both ends: whoever is up honours them."""
+    """Injects rules for directed links at both ends, so that they hold while either node is up."""
     least_nodes = 2
 
     def inject(self, what, pairs, **words):
@@ -127,7 +127,7 @@ class OneWay(LinkFault):
 
 
 class Bridge(LinkFault):
-    """One node sees both halves, which do not see each other."""
+    """Splits the cluster into two halves, and leaves one node connected to both."""
     least_nodes = 3
 
     def start(self):
@@ -138,7 +138,7 @@ class Bridge(LinkFault):
 
 
 class BadLinks(LinkFault):
-    """Loss, delay, doubling and overtaking on all links."""
+    """Drops, delays, duplicates and reorders messages on all links."""
 
     def start(self):
         pairs = [(a, b) for a in self.ids() for b in self.ids() if a != b]
@@ -169,7 +169,7 @@ class ClockSkew(OnNode):
 
 
 class ClockDrift(OnNode):
-    """Leases allow for clocks that run so much (raft.clock-drift-percent) too fast or too slow."""
+    """Makes a clock run fast or slow, within the drift that leases tolerate (raft.clock-drift-percent)."""
 
     def start(self):
         limit = self.settings["drift_percent"]
@@ -177,7 +177,7 @@ class ClockDrift(OnNode):
 
 
 class Crash(Kill):
-    """The process ends itself, in the middle of what it does."""
+    """Makes the process kill itself in the middle of its work."""
 
     def start(self):
         self.node = self.some()
@@ -190,7 +190,7 @@ class Crash(Kill):
         return what
 
     def heal(self):
-        # The order may be late; who restarted the node meanwhile has ended that process.
+        # The command may arrive late. If another fault has restarted the node meanwhile, the old process is gone.
         if not self.node.paused:
             wait_until(f"node {self.node.id} crashes", lambda: self.process.poll() is not None, HEAL_SECONDS)
         super().heal()
@@ -207,7 +207,7 @@ class DiskFull(OnNode):
 
 
 class FsyncError(OnNode):
-    """A failed sync is never retried as if it had worked: the node starts anew."""
+    """Makes syncs fail. A node must never treat a retried sync as successful, so it restarts."""
 
     def start(self):
         return self.tell("fsync-error")
@@ -219,7 +219,7 @@ class FsyncError(OnNode):
 
 
 class LyingDisk(Fault):
-    """Against the rules: syncs that do nothing, then all nodes die. The run must see the loss, or it proves nothing."""
+    """A control: syncs do nothing, and then all nodes die. The run must detect the loss, or it proves nothing."""
     alone = True
 
     def start(self):
@@ -293,7 +293,7 @@ class Nemesis:
         return names
 
     def round(self, log):
-        """One calm spell, one or two faults, and healing; raises when the cluster does not come back."""
+        """Runs a calm period, one or two faults, and the healing. Raises if the cluster does not recover."""
         time.sleep(self.chance.uniform(0.3, 2.0))
         begun = []
         for name in self.draw():
@@ -307,7 +307,7 @@ class Nemesis:
         if not begun:
             return
         time.sleep(self.chance.choice((0.2, 1.0, 2.5, 5.0)) * self.chance.uniform(0.5, 1.5))
-        # What is paused goes on first, so that it hears what else is healed.
+        # Resume paused nodes first, so that they receive the commands that heal the other faults.
         for fault in sorted(begun, key=lambda f: (not isinstance(f, Pause), f.alone)):
             fault.heal()
         healed = time.monotonic()

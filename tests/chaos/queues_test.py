@@ -18,7 +18,7 @@ DRAIN_SECONDS = 60
 
 
 class Connection:
-    """One request at a time to a node that is up."""
+    """Sends one request at a time to a running node."""
 
     def __init__(self, ports):
         self.ports = ports
@@ -62,12 +62,12 @@ class Unanswered(Exception):
 
 
 class Queue:
-    """What was put in, and what workers got."""
+    """Records the jobs that were pushed and those that workers received."""
 
     def __init__(self, name):
         self.name = name
         self.added = set()
-        self.got = {}  # job → how often
+        self.got = {}  # Deliveries by job.
         self.lost_replies = 0
 
     def take(self, job):
@@ -130,7 +130,7 @@ class Run:
         mine = f"moved:{worker}"
 
         async def once(connection):
-            left = await connection.call("LRANGE", mine, 0, -1)  # from a reply that was lost
+            left = await connection.call("LRANGE", mine, 0, -1)  # Left over from a lost reply.
             jobs = left if isinstance(left, list) and left else [await connection.call(
                 "BLMOVE", "moved", mine, "LEFT", "RIGHT", 1)]
             for job in jobs:

@@ -1,12 +1,11 @@
-"""The clients of a chaos run: each writes down what it asked, when, and what it was answered (history.h).
+"""The clients of a chaos run. Each records its requests, their times and their replies (history.h).
 
-A client uses one connection to a random node at a time, takes another one after an error or once in a
-while, and goes on. Keys change their names every EPOCH_SECONDS, so that each key's history stays short
-enough to be judged; values are never written twice, so that a read tells which write it saw.
+A client has one connection to a random node, and switches nodes after an error or at random. Key names change every
+EPOCH_SECONDS, so that each key's history stays short enough to check. No value is written twice, so that a read
+identifies the write that it saw.
 
-Some connections ask for less than linearizable reads. One that may be so much old sees a state that stood at
-some moment from so long before it was sent until it was answered: it is written down as a read that began
-then, and judged like all others.
+Some connections use bounded reads. Such a read may see any state between its start minus the bound and its reply. So it
+is recorded with that earlier start, and checked like all other reads.
 """
 import json
 import pathlib
@@ -24,8 +23,8 @@ ACCOUNTS = 4
 TOTAL = 400
 BUCKETS_A_SECOND = 10
 TIMEOUT_SECONDS = 1.5
-LATE_MS = 3000  # elections, pauses and clocks that are slow
-# A key goes by a log entry. Where no other node can take over, none is written while the disk is full.
+LATE_MS = 3000  # Allows for elections, pauses and slow clocks.
+# Expiring a key needs a log entry, which a single node cannot write while its disk is full.
 LATE_ALONE_MS = LATE_MS + 9000
 
 # family: (share of the operations, keys an epoch, {operation: share})
@@ -38,7 +37,7 @@ FAMILIES = {
 }
 
 
-# Writes ARGV behind the first #KEYS if these are what the keys hold: 1, else 0.
+# Writes the ARGV after the first #KEYS if those match the keys' values. Returns 1 if it wrote, and else 0.
 SWAP = """
   for i = 1, #KEYS do
     local value = redis.call('GET', KEYS[i])
@@ -48,14 +47,14 @@ SWAP = """
   return 1
 """
 LIBRARY = f"#!lua name=chaos\nredis.register_function('swap', function(KEYS, ARGV) {SWAP} end)"
-SCRIPT_SHARE = 0.4  # of the writes that depend on a read; the others are transactions
+SCRIPT_SHARE = 0.4  # The share of conditional writes that use a script. The others use a transaction.
 
-BOUNDS_MS = (20, 200, 1000)  # of reads that may be a little old
-ANY_SHARE = 0.25  # of the weak ones: as old as they like
+BOUNDS_MS = (20, 200, 1000)  # The staleness bounds of weak reads.
+ANY_SHARE = 0.25  # The share of weak reads that have no staleness bound.
 
 
 class Unanswered(Exception):
-    """What was sent has no answer, or the answer says that nobody knows."""
+    """The outcome of a request is unknown: it got no reply, or the reply says so."""
 
 
 def now_us():
@@ -73,14 +72,14 @@ def pick(chance, shares):
 
 
 class Recorder:
-    """One thread's part of the history, and its figures."""
+    """One thread's part of the history, and its statistics."""
 
     def __init__(self, path, client_id):
         self.out = open(path, "w", buffering=1 << 16)
         self.client_id = client_id
         self.counts = {"answered": 0, "unknown": 0, "refused": 0}
-        self.errors = {}  # the first word of an error → how often
-        self.answered = {}  # second / BUCKETS_A_SECOND → answered operations
+        self.errors = {}  # Counts by error code.
+        self.answered = {}  # Answered operations by time bucket.
         self.latest = 0
 
     def write(self, start, key, operation, result):
@@ -102,14 +101,14 @@ class Recorder:
 
 class ChaosClient:
     def __init__(self, ports, recorder, chance, settings):
-        self.ports = ports  # () → the client ports of the members now
+        self.ports = ports  # Returns the current client ports of the members.
         self.recorder = recorder
         self.chance = chance
         self.settings = settings
         self.connection = None
         self.uses_left = 0
         self.serial = 0
-        self.oldest_us = 0  # what reads of the connection may miss
+        self.oldest_us = 0  # How stale this connection's reads may be.
 
     # ---- the connection
 
@@ -128,7 +127,7 @@ class ChaosClient:
         self.connection = self.client_of(port)
         self.uses_left = self.chance.randint(20, 300)
         if read_only:
-            reply = self.connection.command("READONLY")  # reads where it is connected to, by ReadIndex
+            reply = self.connection.command("READONLY")  # The node serves the reads itself, through ReadIndex.
             if isinstance(reply, RespError):
                 self.recorder.error(f"READONLY: {reply.split(' ', 1)[0]}")
         self.oldest_us = 0
@@ -140,7 +139,7 @@ class ChaosClient:
             level, oldest_us = ("ANY",), None
         else:
             bound_ms = self.chance.choice(BOUNDS_MS)
-            slowest = 1 - self.settings["drift_percent"] / 100  # of a node's clock
+            slowest = 1 - self.settings["drift_percent"] / 100  # Allows for the drift of a node's clock.
             level, oldest_us = ("BOUNDED", bound_ms), int(bound_ms * 1000 / slowest) + 1000
         reply = self.connection.command("CLIENT", "CONSISTENCY", *level)
         if reply == "OK":
@@ -149,7 +148,7 @@ class ChaosClient:
             self.recorder.error(reply)
 
     def read_from(self, start):
-        """The first moment whose state a read that was sent at `start` may show."""
+        """Returns the earliest time whose state a read sent at `start` may see."""
         return 0 if self.oldest_us is None else max(0, start - self.oldest_us)
 
     def disconnect(self):
@@ -158,7 +157,7 @@ class ChaosClient:
         self.connection = None
 
     def exchange(self, *commands):
-        """Sends all, reads all replies; raises Unanswered once anything may have been sent."""
+        """Sends the commands and reads all replies. Raises Unanswered on a failure after sending may have begun."""
         try:
             return self.connection.pipeline(commands)
         except (OSError, ValueError) as error:
@@ -167,7 +166,7 @@ class ChaosClient:
             raise Unanswered from error
 
     def result(self, reply, show):
-        """The history's word for a reply; show(reply) for one that is no error."""
+        """Returns the history's notation for a reply. `show` formats replies that are not errors."""
         if not isinstance(reply, RespError):
             return show(reply)
         self.recorder.error(reply)
@@ -222,7 +221,7 @@ class ChaosClient:
 
     def expiring(self, key, fresh, ok):
         life_ms = self.chance.randint(100, 1500)
-        slack_ms = self.settings["expiry_slack_ms"]  # None: clocks may drift too much to tell
+        slack_ms = self.settings["expiry_slack_ms"]  # None if the clocks may drift too much to decide.
         early = 0 if slack_ms is None else max(0, int(life_ms * 0.9) - slack_ms) * 1000
         late_ms = LATE_ALONE_MS if self.settings["alone"] else LATE_MS
         late = 0 if slack_ms is None else (life_ms + slack_ms + late_ms) * 1000
@@ -244,7 +243,7 @@ class ChaosClient:
         self.execute(key, value_text(old), f"={fresh}", ("SET", key, fresh))
 
     def bank(self, key, operation, fresh):
-        """The accounts and a tag that no other transfer has: one object, written by MSET alone."""
+        """Treats the accounts and a unique tag as one object, which only MSET writes."""
         names = [f"{{{key}}}:{i}" for i in range(ACCOUNTS)] + [f"{{{key}}}:tag"]
         start = now_us()
         transfer = operation == "CAS"
@@ -279,20 +278,20 @@ class ChaosClient:
         self.execute(key, self.bank_value(parts), f"={after}", command)
 
     def bank_value(self, parts):
-        """Torn transfers are values that nobody wrote, so the judge sees them; so it does wrong sums."""
+        """A torn transfer or a wrong sum is a value that nobody wrote, so the checker finds it."""
         if not any(parts):
             return "nil"
         return value_text(b",".join(b"missing" if p is None else p for p in parts))
 
     def swap(self, key, old, new, call, expected, pairs):
-        """The same by a script or a function, which compares and writes at once."""
+        """Does a conditional write with a script or a function, which compares and writes atomically."""
         values = ["nil" if value is None else b"=" + value for value in expected.values()]
         self.do(key, f"CAS {old} {new}", (*call, len(expected), *expected, *values, *pairs),
                 lambda reply: "OK" if reply == 1 else "FAIL")
 
     def execute(self, key, old, new, command):
-        """MULTI, the write, EXEC: one operation that happens if nobody changed what was watched."""
-        if self.chance.random() < 0.5:  # in two steps: the transaction is open for a while
+        """Sends MULTI, the write and EXEC. The operation takes effect only if no watched key has changed."""
+        if self.chance.random() < 0.5:  # Two steps keep the transaction open for a while.
             try:
                 reply, = self.exchange(("MULTI",))
             except Unanswered:
@@ -307,7 +306,7 @@ class ChaosClient:
             replies = self.exchange(*first, command, ("EXEC",))
         except Unanswered:
             return self.recorder.write(start, key, f"CAS {old} {new}", "?")
-        if first and replies[0] != "OK":  # then the write was one of its own
+        if first and replies[0] != "OK":  # The write then ran outside the transaction.
             self.recorder.write(start, key, f"SET {new}", self.result(replies[1], lambda r: "OK"))
             return self.abandon()
 
@@ -318,7 +317,7 @@ class ChaosClient:
         self.recorder.write(start, key, f"CAS {old} {new}", self.result(inner, show))
 
     def abandon(self):
-        """The transaction's state on this connection is not worth knowing."""
+        """Gives up the connection, because the state of its transaction is unknown."""
         self.disconnect()
 
 
@@ -327,8 +326,8 @@ class ClusterClient(ChaosClient):
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
-        self.ranges = []  # This is the reply to CLUSTER SLOTS.
-        self.idle = {}  # It maps ports to (connection, oldest_us).
+        self.ranges = []  # The reply to CLUSTER SLOTS.
+        self.idle = {}  # Maps ports to (connection, oldest_us).
         self.port = None
 
     def connect(self, key):
@@ -356,7 +355,7 @@ class ClusterClient(ChaosClient):
 
 
 def run_threads(process, threads, ports, settings, stop):
-    """The threads of one client process, until stop.is_set(); their histories and figures lie in settings["folder"]."""
+    """Runs the threads of one client process until stop.is_set(). They write their results into settings["folder"]."""
     def live(thread):
         client_id = process * threads + thread + 1
         recorder = Recorder(f"{settings['folder']}/history.{client_id}", client_id)
@@ -390,7 +389,7 @@ def run_threads(process, threads, ports, settings, stop):
 
 
 def read_back(nodes, keys, path):
-    """The final reads: every key through every node, as one more client each."""
+    """Reads every key through every node at the end. Each node counts as one more client."""
     for node in nodes:
         recorder = Recorder(f"{path}.{node.port}", 100000 + node.port)
         for start in range(0, len(keys), 200):
@@ -411,7 +410,7 @@ def read_back(nodes, keys, path):
 
 
 def read_keys(node, all_names):
-    """(when asked, the replies), or None where a leader was missing."""
+    """Returns (start time, replies), or None if there was no leader."""
     with node.client(timeout=30) as client:
         client.command("READONLY")
         asked = now_us()
@@ -425,7 +424,7 @@ def read_keys(node, all_names):
 
 
 def all_keys(seconds):
-    """(key of the history, names in the server) of all epochs of a run."""
+    """Returns (key in the history, key names in the server) for all epochs of a run."""
     keys = []
     for epoch in range(int(seconds / EPOCH_SECONDS) + 1):
         for family, (_, count, _) in FAMILIES.items():

@@ -32,8 +32,8 @@ class Program:
     script: str
     library: str
     mode: str  # see connections.js
-    quick: bool = False  # also runs outside `make clients`
-    waits_for_node: bool = False  # stays with a killed master until it is back
+    quick: bool = False  # Also runs outside `make clients`.
+    waits_for_node: bool = False  # Stays with a killed master until it returns.
     tls: bool = False
 
 
@@ -269,7 +269,7 @@ def valkey_cluster():
 
 @pytest.mark.soak
 @each_cluster_client
-def test_a_crash_of_a_leader_loses_nothing_and_is_reported_beside_valkey(start_shards, node_modules, script, library):
+def test_a_leader_crash_loses_nothing_and_is_compared_with_valkey(start_shards, node_modules, script, library):
     def crash(name, servers, victim, heirs):
         with Script(Program(script, library, "defaults"), node_modules, [s.port for s in servers]) as program:
             program.work()

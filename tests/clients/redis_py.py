@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 """redis-py (Debian's python3-redis) writes fields and reads each back. In Sentinel mode it reads from a replica, which
-is as new as the master. Speaks with clients_test.py as program.js does."""
+is as new as the master. It talks to clients_test.py as program.js does."""
 import json
 import os
 import sys
@@ -15,7 +15,7 @@ from redis.sentinel import Sentinel
 REPEATS = 250
 GIVE_UP_SECONDS = 60
 KEYS = [f"writer:{i}" for i in range(16)]
-RETRYABLE = (redis.ConnectionError, redis.TimeoutError, redis.ReadOnlyError)  # Sentinel's errors are of these
+RETRYABLE = (redis.ConnectionError, redis.TimeoutError, redis.ReadOnlyError)  # Sentinel's errors derive from these.
 RETRYABLE_REPLIES = ("LOADING",)
 
 
@@ -61,7 +61,7 @@ class Writer:
         while not self.ended:
             key, field = KEYS[n % len(KEYS)], str(n)
             begin = time.monotonic()
-            self.persist(lambda: self.master.hset(key, field, 1))  # harmless twice
+            self.persist(lambda: self.master.hset(key, field, 1))  # Idempotent, so a retry is harmless.
             self.acknowledged.append(field)
             self.pause_seconds = max(self.pause_seconds, time.monotonic() - begin)
             if not self.persist(lambda: self.replica.hexists(key, field)):

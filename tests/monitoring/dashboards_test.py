@@ -14,12 +14,12 @@ from testing.wait import wait_until
 from watched_cluster import Load, Prometheus
 
 SECONDS = 60
-# What Grafana puts in place of the variables.
+# The values that Grafana substitutes for the variables.
 VARIABLES = {"$job": "kiwi", "$instance": ".*", "$__rate_interval": "10s", "$__range": "1m"}
 
 
 def queries(of_shards=False, sharded_cluster=""):
-    """(panel, legend, query) of the dashboard for shards, or of all others."""
+    """Returns (panel, legend, query) for the dashboard of shards, or for all other dashboards."""
     for path in sorted((paths.ROOT / "docs" / "grafana").glob("*.json")):
         if (path.stem == "shards") != of_shards:
             continue
@@ -34,7 +34,7 @@ def queries(of_shards=False, sharded_cluster=""):
 
 
 def problem(prometheus, legend, query):
-    """Why a panel would be empty; "" if it shows something."""
+    """Returns the reason why a panel would be empty, or "" if it shows data."""
     series = prometheus.query(query)
     if all(math.isnan(value) for _, value in series):
         return "no data"

@@ -22,7 +22,7 @@ from testing.cluster import Cluster
 from watched_cluster import Load, Prometheus
 
 FOLDER = paths.ROOT / "docs" / "grafana"
-INCHES = (0.75, 0.38)  # of one cell of Grafana's grid
+INCHES = (0.75, 0.38)  # The size of one cell of Grafana's grid.
 COLOURS = {"green": "#73bf69", "red": "#f2495c", "yellow": "#fade2a", "blue": "#5794f2"}
 STEP = 2
 NOTICE = "Not drawn by Grafana: matplotlib drew this picture from the queries of {}.json and data of a real cluster."
@@ -75,7 +75,7 @@ def events(cluster):
 
 
 def shown(value, unit):
-    """A value as Grafana would write it."""
+    """Formats a value as Grafana would."""
     if unit == "percentunit":
         return f"{value * 100:.3g}%"
     if unit == "s" and 0 < value < 1:
@@ -88,7 +88,7 @@ def shown(value, unit):
 
 
 def series_of(prometheus, panel, begin, end):
-    """[(legend, times, values)]"""
+    """Returns [(legend, times, values)]."""
     found = []
     for target in panel["targets"]:
         query = target["expr"]

@@ -69,7 +69,7 @@ class Prometheus:
         shutil.rmtree(self.folder, ignore_errors=True)
 
     def get(self, path, **parameters):
-        """The data of an answer of the HTTP API; an error's text is raised."""
+        """Returns the data of a response of the HTTP API, or raises with its error text."""
         url = f"http://127.0.0.1:{self.port}/api/v1/{path}?{urllib.parse.urlencode(parameters)}"
         try:
             with urllib.request.urlopen(url, timeout=30) as answer:
@@ -78,11 +78,11 @@ class Prometheus:
             raise ValueError(f"{parameters}: {error.read().decode()}") from None
 
     def query(self, expression):
-        """[(labels, value)]"""
+        """Returns [(labels, value)]."""
         return [(s["metric"], float(s["value"][1])) for s in self.get("query", query=expression)["result"]]
 
     def alerts(self, state="firing"):
-        """Names of the alerts in this state; state="": all that are pending or firing."""
+        """Returns the names of the alerts in this state. An empty `state` selects all pending and firing ones."""
         return {a["labels"]["alertname"] for a in self.get("alerts")["alerts"] if state in ("", a["state"])}
 
 

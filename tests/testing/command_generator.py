@@ -1,19 +1,20 @@
 """Random commands of all families on keys, valid and malformed, from a seed.
 
 Keys, fields and values come from small pools, so that commands meet on the same keys. Times to live
-are far in the future or in the past, so that no reply hangs on the clock.
+are far in the future or in the past, so that no reply depends on the clock.
 """
 import random
 import time
 
-STRING_KEYS = [b"k0", b"k1", b"k2", b"{t}a"]  # mostly, so that not everything is a wrong type
+STRING_KEYS = [b"k0", b"k1", b"k2", b"{t}a"]  # Most commands get a key of their own type.
 HASH_KEYS = [b"k4", b"k5", b"", b"{t}b"]
 SET_KEYS = [b"s0", b"s1", b"s2", b"{t}s"]
 ZSET_KEYS = [b"z0", b"z1", b"z2", b"{t}z"]
 LIST_KEYS = [b"q0", b"q1", b"q2", b"{t}q"]
 HLL_KEYS = [b"p0", b"p1", b"{t}p"]
-COUNTED_KEYS = [b"c0", b"c1"]  # HyperLogLogs whose bytes nobody looks at: Valkey stores there what PFCOUNT found
-LEX_KEYS = [b"l0", b"l1"]  # sorted sets of one score: only then do ranges of members mean anything
+# The bytes of these HyperLogLogs are not compared, because Valkey caches the result of PFCOUNT in them.
+COUNTED_KEYS = [b"c0", b"c1"]
+LEX_KEYS = [b"l0", b"l1"]  # Sorted sets with a single score, for which lexicographic ranges are defined.
 STREAM_KEYS = [b"x0", b"x0", b"x1", b"{t}x"]
 GROUPS = [b"g0", b"g0", b"g1"]
 CONSUMERS = [b"c0", b"c1", b"c2", b"7"]
@@ -32,7 +33,7 @@ FLOATS = [b"0", b"1.5", b"-2.25", b"3.0e3", b"0.1", b"1e10", b"-0", b"5", b"100"
           b"3.14159", b"1234567890.5"]
 ODD_FLOATS = [b"inf", b"-inf", b"nan", b"x", b"", b"1 ", b"1e400", b"1e5000",
               b"1e-400", b"+1.5", b"infinity", b"1e17", b"123456789012345678901234567890"]
-PAYLOADS = [bytes.fromhex(text) for text in (  # of DUMP: "hello", -12345, two small hashes, a bad one
+PAYLOADS = [bytes.fromhex(text) for text in (  # DUMP payloads: "hello", -12345, two small hashes, and an invalid one.
     "000568656c6c6f0a006372df766534200a", "00c1c7cf0a0067eda236b4db26d0",
     "04010161c30940410179" "79e034000179790a0033a0305944b8db8b",
     "0401016101620a0070cd45b7bce5883a", "04000a00933196c0279295bf")]
@@ -43,7 +44,7 @@ PATTERNS = [b"*", b"k*", b"k[1-3]", b"k?", b"*t*", b"k[^1]", b"\\k1", b"k1", b""
 
 
 def without_short_lives(args):
-    """A key that lives for less than the run decides replies by the clock: no such times."""
+    """Rules out times to live that end during the run, because replies would then depend on the clock."""
     name = args[0].lower()
     for i in range(2, len(args)):
         is_time = i == 2 and name in (b"setex", b"psetex", b"expire", b"pexpire", b"restore") or \
@@ -54,7 +55,7 @@ def without_short_lives(args):
 
 
 def without_long_waits(args):
-    """Valkey would wait for an element, and the test for Valkey."""
+    """Rules out blocking calls, which would make Valkey, and so the test, wait."""
     at = {b"blpop": -1, b"brpop": -1, b"blmove": -1, b"brpoplpush": -1, b"blmpop": 1}.get(args[0].lower())
     if at is not None and len(args) > 1:
         try:
@@ -70,7 +71,7 @@ class Generator:
     def __init__(self, seed):
         self.random = random.Random(seed)
         self.started_ms = int(time.time() * 1000)
-        self.stream_ms = 1  # ids of streams go on from here, so that most are accepted
+        self.stream_ms = 1  # Stream ids ascend from here, so that most are accepted.
         self.stream_ids = [b"1-1"]
 
     def one(self, *choices):
@@ -105,7 +106,7 @@ class Generator:
 
     # Far in the future or in the past, so that the time between the two servers does not matter.
     # Relative times hardly ever meet one another or an absolute one, because whether GT and LT see
-    # them as equal would hang on a millisecond.
+    # them as equal would depend on a millisecond.
     def expire_value(self, milliseconds, absolute):
         if self.chance(0.12):
             return self.random.choice(ODD_NUMBERS + [b"0", b"-1"])
@@ -177,7 +178,7 @@ class Generator:
     def field_operations(self, may_write):
         def offset():
             return b"#%d" % self.random.randrange(20) if self.chance(0.3) else self.bit_offset()
-        # Not near -2^63: SET with OVERFLOW SAT takes that for too large in Valkey.
+        # Not near -2^63, which Valkey's SET with OVERFLOW SAT treats as too large.
 
         def value():
             return self.one(self.random.choice(NUMBERS), b"9223372036854775807", b"-4611686018427387904",
@@ -286,7 +287,8 @@ class Generator:
             lambda: [algebra] + self.some(k),
             lambda: [algebra + b"STORE", k()] + self.some(k),
             lambda: [b"SINTERCARD", self.one(b"1", b"2", n()), k(), k()] + self.one([], [b"LIMIT", n()]),
-            lambda: [b"SPOP", k(), self.one(b"1000", b"0", b"-1", b"x")],  # all, so that both keep the same
+            # Takes all members, so that both servers keep the same ones.
+            lambda: [b"SPOP", k(), self.one(b"1000", b"0", b"-1", b"x")],
             lambda: [b"SADD", k()] + [b"%d" % (i * 7) for i in range(600)] if self.chance(0.05) else [b"SCARD", k()],
         )()
 
@@ -419,7 +421,7 @@ class Generator:
             args += self.one([b"ALPHA"], [b"ALPHA"], [b"ALPHA"], [b"ASC"], [b"DESC"],
                              [b"LIMIT", self.integer(), self.integer()],
                              [b"BY", pattern()], [b"GET", pattern()])
-        # Not by numbers: Valkey may take the errno of an earlier command for that of one.
+        # Not by number, because Valkey may mistake the errno of an earlier command for a parse error.
         stores = b"ALPHA" in args and b"BY" not in args and self.chance(0.5)
         return args + [b"STORE", self.random.choice(LIST_KEYS)] if stores else args
 
@@ -469,7 +471,7 @@ class Generator:
         )()
 
     def stream_id(self):
-        """An id that may well exist."""
+        """Returns an id that is likely to exist."""
         if self.chance(0.04):
             return self.one(b"0", b"0-0", b"18446744073709551615", b"x", b"1-x", b"-", b"+", b" 5-1", b"01-1", b"5--1",
                             b"18446744073709551616", b"18446744073709551615-18446744073709551615", b"", b"5-\x001")
@@ -636,26 +638,26 @@ class Generator:
         if self.chance(0.2):
             args[0] = self.one(args[0].lower(), args[0].capitalize())
         args = without_long_waits(args)
-        # A short time may pass on one of the servers alone.
+        # A short time to live may expire on only one of the servers.
         if args[0].lower() in (b"xclaim", b"xautoclaim") and len(args) > 4 and args[4].isdigit() and len(args[4]) < 9:
             args[4] = b"0"
         if args[0].lower() == b"xautoclaim":  # Valkey allocates for as many as COUNT says
             args = [b"2" if arg[:4] == b"9223" else arg for arg in args]
         if args[0].lower() == b"lset" and len(args) > 2 and len(args[2]) > 9:  # Valkey cuts the index to 32 bits.
             args[2] = b"999999999"
-        # What would fill the machine's memory, or end the test.
+        # These would fill the machine's memory, or end the test.
         if args[0].lower() in (b"hrandfield", b"srandmember",
                                b"zrandmember") and len(args) > 2 and args[2][:2] == b"-9":
             args[2] = b"-9"
         if args[0].lower() in (b"setbit", b"bitfield"):
             args = [b"7" if arg == b"2147483648" or arg.startswith(b"-92233") else arg for arg in args]
-        # String commands may have spoilt the value: of several elements Valkey keeps those before the error.
+        # String commands may have corrupted the value. Valkey then keeps the elements that came before the error.
         if args[0].lower() == b"pfadd" and len(args) > 3 and args[1] not in COUNTED_KEYS:
             del args[3:]
         # With one key Valkey stores the answer in the value; with that key twice it does not.
         if args[0].lower() == b"pfcount" and len(args) == 2 and args[1] not in COUNTED_KEYS:
             args.append(args[1])
-        # Both pop all members, or each would keep others.
+        # Pops all members, because each server would otherwise keep different ones.
         if args[0].lower() == b"spop" and (len(args) == 2 or len(args) == 3 and args[2].isdigit()):
             args[2:] = [b"1000"]
         return args

@@ -26,7 +26,7 @@ class Context:
     multi: bool = False
     script: bool = False
     function: bool = False
-    pipelined: bool = False  # Other commands come before and behind it in the same packet.
+    pipelined: bool = False  # Other commands come before and after it in the same packet.
     woken: bool = False  # The command blocks until another client fills its key.
     follower: bool = False  # The client is connected to a follower.
 

@@ -3,6 +3,6 @@ import re
 
 
 def pattern(line):
-    """A whole line; … stands for anything, also for nothing."""
+    """Returns a pattern for a whole line. `…` stands for any text, including none."""
     parts = [r"\s+".join(map(re.escape, part.split())) for part in line.split("…")]
     return r"^\s*" + r".*".join(parts) + r"\s*$"

@@ -1,4 +1,4 @@
-"""Prometheus's text format: asks a server for it and reads it, refusing every line that is not right."""
+"""Fetches and parses Prometheus's text format, and rejects every malformed line."""
 import dataclasses
 import http.client
 import re
@@ -12,7 +12,7 @@ LABEL = re.compile(r'([a-zA-Z_][a-zA-Z0-9_]*)="((?:[^"\\\n]|\\["\\n])*)"(?:,|$)'
 class Family:
     help: str = ""
     type: str = ""
-    # (name of the sample, ((label, value), …) in order) → value
+    # Maps (sample name, sorted (label, value) pairs) to the value.
     samples: dict = dataclasses.field(default_factory=dict)
 
     def label_names(self):
@@ -20,7 +20,7 @@ class Family:
 
 
 def get(port, path="/metrics", headers=None, method="GET", timeout=20, host="127.0.0.1"):
-    """The status and the body."""
+    """Returns the status and the body."""
     connection = http.client.HTTPConnection(host, port, timeout=timeout)
     try:
         connection.request(method, path, headers=headers or {})
@@ -37,7 +37,7 @@ def scrape(port, path="/metrics", headers=None):
 
 
 def parse(text):
-    """Families by name. Raises for a line that is malformed, out of place, or told twice."""
+    """Returns the families by name. Raises for a line that is malformed, out of place, or repeated."""
     assert text.endswith("\n"), "the last line has no end"
     families, current = {}, None
     for line in text.splitlines():
@@ -105,7 +105,7 @@ def check_histogram(name, family):
 
 
 def value(families, name, sample="", **labels):
-    """Of one series; sample: _sum or _count of a histogram. 0 where the series is not there."""
+    """Returns the value of one series, or 0 if it is missing. `sample` selects _sum or _count of a histogram."""
     family = families[name]
     return family.samples.get((name + sample, tuple(sorted(labels.items()))), 0.0)
 

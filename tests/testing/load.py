@@ -24,7 +24,7 @@ KINDS = ("set", "set", "hash", "incr", "append", "multi")
 
 
 class Torn(AssertionError):
-    """The data is not what the acknowledgements promised."""
+    """The data contradict the acknowledged writes."""
 
 
 def value_of(writer, n):
@@ -39,7 +39,7 @@ def record_of(n):
 
 
 class Writer(threading.Thread):
-    """Writes until the connection ends. start(); join(); then check(client) on the server's next life."""
+    """Writes until the connection ends. Call start() and join(), and then check(client) after the server's restart."""
 
     def __init__(self, name, server, depth=16, seed=0):
         super().__init__(daemon=True)
@@ -49,18 +49,18 @@ class Writer(threading.Thread):
         self.random = random.Random(f"{seed}-{name}")
         self.sent = 0
         self.acked = 0
-        self.kind_of = {}  # operation → kind, for those not yet judged
-        self.counts = {kind: 0 for kind in KINDS}  # judged effects, by kind
+        self.kind_of = {}  # The kind of each operation that is not checked yet.
+        self.counts = {kind: 0 for kind in KINDS}  # The checked effects, by kind.
         self.first = 1  # the first operation of this epoch
         self.epoch = 0
-        self.kept = []  # operations of kind set that are known to be there
+        self.kept = []  # The SET operations that are known to have taken effect.
         self.refused = None
         self.stopping = False
-        self.tolerate = None  # a pattern of error replies that may come (nothing was done then)
-        self.skipped = {}  # operation → such an error
+        self.tolerate = None  # A pattern for acceptable errors, which mean that the write had no effect.
+        self.skipped = {}  # The error of each refused operation.
 
     def clone(self, server=None):
-        """The writer's next life: a thread runs once."""
+        """Returns the writer for the next run, because a thread can start only once."""
         other = Writer(self.label, server or self.server, self.depth)
         for field in ("random", "sent", "acked", "counts", "kept", "epoch", "tolerate"):
             setattr(other, field, getattr(self, field))
@@ -86,7 +86,7 @@ class Writer(threading.Thread):
                 while not self.stopping:
                     self._batch(client)
         except (OSError, TimeoutError):
-            pass  # the crash that this is about
+            pass  # The test has killed the server.
 
     def _batch(self, client):
         batch = []
@@ -98,7 +98,7 @@ class Writer(threading.Thread):
             commands = self._commands(n, kind)
             batch.append((n, len(commands)))
             raw += [encode(*c) for c in commands]
-        self.sent += len(batch)  # from here on their outcome is open
+        self.sent += len(batch)  # From here on, their outcome is unknown.
         client.send(b"".join(raw))
         for n, replies in batch:
             answers = [client.read() for _ in range(replies)]
@@ -110,7 +110,7 @@ class Writer(threading.Thread):
             self.acked = n
 
     def check(self, client):
-        """Judges this life's operations by what the server has now; raises Torn."""
+        """Checks the operations of this run against the server's data. Raises Torn."""
         if self.refused:
             raise Torn(f"an unexpected error reply: {self.refused}")
         done = self._present(client)
@@ -130,7 +130,7 @@ class Writer(threading.Thread):
         self.kept += [n for n in done if self.kind_of[n] == "set"]
 
     def _present(self, client):
-        """The operations of this life whose effect is there; each value is compared byte by byte."""
+        """Returns the operations of this run that have taken effect. It compares each value byte by byte."""
         w, done = self.label, set()
         mine = {kind: [n for n in range(self.first, self.sent + 1) if self.kind_of[n] == kind]
                 for kind in KINDS}
@@ -162,7 +162,7 @@ class Writer(threading.Thread):
         return reply
 
     def _bounds(self, kind, reached):
-        """How many operations of a kind must be there at least, and can be at most."""
+        """Returns the least and the greatest number of operations of a kind that may have taken effect."""
         mine = [n for n in range(self.first, self.sent + 1) if self.kind_of[n] == kind]
         return sum(n <= reached for n in mine), len(mine)
 
@@ -183,7 +183,7 @@ class Writer(threading.Thread):
             raise Torn(f"{self.label}: the pair holds {left!r}, at least {least} was acknowledged")
 
     def _check_with_errors(self, done, client):
-        """With refused operations in between: what was acknowledged is there, what was refused is not."""
+        """Checks a run with refused operations: acknowledged writes are there, and refused ones are not."""
         for n in range(self.first, self.sent + 1):
             if self.kind_of[n] not in ("set", "hash", "append"):
                 continue
@@ -198,7 +198,7 @@ class Writer(threading.Thread):
         self.kept += [n for n in done if self.kind_of[n] == "set"]
 
     def check_kept(self, client):
-        """Everything that was ever judged to be there is still there."""
+        """Checks that all writes that earlier checks have found are still there."""
         for start in range(0, len(self.kept), 500):
             part = self.kept[start:start + 500]
             values = self._ask(client, "MGET", *(f"{self.label}:set:{n}" for n in part))

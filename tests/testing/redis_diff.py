@@ -15,7 +15,7 @@ BATCH = 50  # This many commands form one pipeline.
 TIME_SLACK_MS = 3000
 LONG_FRACTION = re.compile(rb"-?\d+\.\d{6,}(e[+-]\d+)?")
 
-# LOLWUT reads no key: in Kiwi it is no read that would wait for a linearizable point.
+# LOLWUT reads no key, so Kiwi does not flag it as a read, which would wait for linearizability.
 # FAILOVER waits for other nodes, which it cannot inside MULTI.
 # CLUSTER REPLICATE and SCRIPT DEBUG take more arguments in Valkey 9.1.
 # ACL SETUSER and DELUSER reach all nodes by themselves, so no tip tells clients to repeat them.
@@ -104,12 +104,12 @@ def comparable_scores(reply):
 
 
 def without_count(value):
-    """Of a string: Valkey stores in a HyperLogLog what PFCOUNT has found."""
+    """Normalizes a string, because Valkey caches the result of PFCOUNT in a HyperLogLog."""
     return value[:8] + value[16:] if value and value.startswith(b"HYLL") else value
 
 
 def without_times(reply, before=None):
-    """Of a stream: the two servers deliver a moment apart. Kiwi has no radix tree whose nodes it could count."""
+    """Normalizes a stream's description: delivery times differ, and Kiwi has no radix tree nodes to count."""
     if isinstance(reply, dict):
         reply = [part for pair in reply["map"] for part in pair]
     if isinstance(reply, list):
@@ -119,7 +119,7 @@ def without_times(reply, before=None):
 
 
 def rounded_scores(reply):
-    """Of stored distances: the last bit of a sine differs between C libraries."""
+    """Normalizes stored distances, because the last bit of a sine differs between C libraries."""
     if isinstance(reply, (list, tuple)):
         return type(reply)(map(rounded_scores, reply))
     try:
@@ -129,7 +129,7 @@ def rounded_scores(reply):
 
 
 def same_sorted(args, kiwi, redis):
-    """SORT: what the arguments leave equal, or do not sort, has no order that both would share."""
+    """Handles SORT, whose order is unspecified for equal elements and without sorting."""
     options = [arg.lower() for arg in args[2:]]
     by = [args[2:][i + 1] for i, option in enumerate(options[:-1]) if option == b"by"]
     if kiwi == redis or not by or (all(b"*" in pattern for pattern in by) and b"alpha" not in options):
@@ -142,7 +142,7 @@ def close(a, b, slack):
 
 
 def same(args, kiwi, redis):
-    """Whether the replies agree as far as the command promises."""
+    """Returns true if the replies agree in everything that the command guarantees."""
     if isinstance(kiwi, Error) and valkey_changes.explains(args, kiwi, redis):
         return True
     if type(kiwi) is not type(redis):
@@ -159,7 +159,7 @@ def same(args, kiwi, redis):
     if name == b"hgetall":
         return flat_pairs(kiwi) == flat_pairs(redis)
     if name in (b"scan", b"hscan", b"sscan", b"zscan"):
-        # One step: comparable when it is a whole walk. (Longer ones are compared with the contents.)
+        # One step is comparable only if it is a whole scan. Longer scans are compared with the contents.
         cursor = args[1 if name == b"scan" else 2]
         if cursor.strip(b"-+0") or kiwi[0] != b"0" or redis[0] != b"0":
             return True
@@ -191,7 +191,7 @@ def same(args, kiwi, redis):
         if sub in (b"help", b"refcount", b"idletime", b"freq"):
             return True
     if name == b"dbsize":
-        return True  # Valkey counts keys that have expired and were not looked at since
+        return True  # Valkey also counts expired keys that were not accessed since.
     return kiwi == redis
 
 
@@ -208,7 +208,7 @@ def walk(client, command, *options):
 
 
 def contents(client):
-    """Everything in the first databases: {(db, key): (type, value, expiry)}."""
+    """Returns the contents of the first databases as {(db, key): (type, value, expiry)}."""
     everything = {}
     for db in range(4):
         client.call("SELECT", db)
@@ -249,7 +249,7 @@ def fields(reply):
 
 
 def command_info(reply, added_flags=lambda name: set()):
-    """What of a COMMAND INFO entry must agree: {name: (…)}, the subcommands' too."""
+    """Returns the parts of a COMMAND INFO entry that must agree, by name, including those of subcommands."""
     if reply is None:
         return {}
     name, arity, flags, first, last, step, categories, tips, specs, subcommands = reply
@@ -265,7 +265,7 @@ def command_info(reply, added_flags=lambda name: set()):
 
 
 def shape(value):
-    """What a value looks like: digits are 0, letters a; 0B and 1.50K are both 0a."""
+    """Returns the shape of a value, with 0 for digits and a for letters. 0B and 1.50K both give 0a."""
     return re.sub("^0[.]0a$", "0a", re.sub("[A-Za-z]+", "a", re.sub("[0-9]+", "0", value.lstrip("-"))))
 
 
@@ -320,7 +320,7 @@ class Comparison:
             self.report("content of %r" % (place,), a, b, place[1])
 
     def exchange_dumps(self):
-        """What one dumps the other restores, and the value is the same."""
+        """Checks that each server restores the other's DUMP to the same value."""
         for db in range(3):
             self.both("SELECT", db)
             for key in sorted(self.redis.call("KEYS", "*")):
@@ -346,7 +346,7 @@ class Comparison:
             self.both("DEL", "dumped")
 
     def compare_command_info(self):
-        """Every command that both know is described alike."""
+        """Checks that both servers describe their common commands alike."""
         names = self.kiwi.call("COMMAND", "LIST")
         for name in sorted(names):
             kiwi = command_info(self.kiwi.call("COMMAND", "INFO", name)[0])
@@ -357,7 +357,7 @@ class Comparison:
                                 redis[full_name])
 
     def compare_info(self):
-        """What Valkey tells, Kiwi tells under the same name and in the same form."""
+        """Checks that Kiwi has each INFO field of Valkey, with the same name and shape."""
         for client in (self.kiwi, self.redis):
             client.call("SET", "some", "key")
         kiwi, redis = info_shapes(self.kiwi), info_shapes(self.redis)
@@ -381,7 +381,7 @@ class Comparison:
         self.compare_contents()
 
     def expire_soon(self, generator):
-        """Keys with short lives: both servers must have dropped them when their time is over."""
+        """Checks that both servers drop keys with short times to live once they have expired."""
         keys = [generator.key() for _ in range(6)]
         commands = [[b"SET", key, b"x", b"PX", b"20"] for key in keys[:3]]
         commands += [[b"PEXPIRE", key, b"20"] for key in keys[3:]]

@@ -5,7 +5,7 @@ import threading
 
 
 class Relay:
-    """Passes on what comes to its port, until it is closed: the address by which one node knows another."""
+    """Forwards the connections to its port until it is closed. One node can use it as the address of another."""
 
     def __init__(self, target):
         self.target = target

@@ -53,7 +53,7 @@ def replicated_part(held):
 
 
 def first_difference(ours, theirs, *path):
-    """Where two nested values differ first."""
+    """Returns the first place at which two nested values differ."""
     if type(ours) is type(theirs) and isinstance(ours, (dict, list, tuple)) and len(ours) == len(theirs):
         for key in ours if isinstance(ours, dict) else range(len(ours)):
             theirs_there = theirs.get(key) if isinstance(theirs, dict) else theirs[key]
@@ -63,7 +63,7 @@ def first_difference(ours, theirs, *path):
 
 
 def differences(kiwi, redis):
-    """What the two servers hold differently; times to live may differ by what a clock may be off."""
+    """Returns the differences between two servers' data. Times to live may differ by the clocks' error."""
     ours, theirs = ({place: replicated_part(held) for place, held in redis_diff.contents(client).items()}
                     for client in (kiwi, redis))
     places = [place for place in set(ours) | set(theirs)
@@ -73,7 +73,7 @@ def differences(kiwi, redis):
 
 
 def random_commands(client, generator, count):
-    """What cannot stand inside a pipeline, or ends the data, is left out."""
+    """Sends random commands, except those that cannot be pipelined or that delete all data."""
     commands = [generator.command() for _ in range(count)]
     commands = [c for c in commands if c and c[0].lower() not in (b"flushall", b"flushdb")]
     client.send(commands)

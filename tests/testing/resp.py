@@ -1,6 +1,6 @@
 """A small RESP client: the standard library only, RESP2 and RESP3, pipelines, and raw bytes.
 
-Every wait has a deadline. An error reply is a value (RespError), not an exception: tests look at it.
+Every wait has a deadline. An error reply is returned as a RespError, not raised, so tests can check it.
 A connection that ends or stalls raises ConnectionError or TimeoutError.
 """
 import select
@@ -18,7 +18,7 @@ class Push(list):
 
 
 def encode(*args):
-    """One command as RESP bytes; numbers and text are sent as their decimal or UTF-8 form."""
+    """Returns one command as RESP bytes. Numbers are sent in decimal, and text as UTF-8."""
     out = [b"*%d\r\n" % len(args)]
     for arg in args:
         raw = arg if isinstance(arg, bytes) else str(arg).encode()
@@ -162,7 +162,7 @@ def unanswered(client):
 
 
 def info(client, section="everything"):
-    """INFO as a dict of text. A name that occurs twice fails: tools would keep the last one."""
+    """Returns INFO as a dict of strings. A repeated name fails the test, because tools would keep only the last one."""
     reply = client.command("INFO", section)
     fields = [line.split(":", 1) for line in reply.decode(errors="replace").splitlines() if ":" in line]
     names = [name for name, _ in fields]

@@ -17,12 +17,13 @@ from testing.server import Server
 from testing.wait import wait_until
 
 OPERATIONS = paths.ROOT / "docs" / "operations.md"
-LOOKS = ("curl", "kiwi-ctl status", "redis-cli info")  # repeated until they show what the page says
+# These commands are repeated until they print what the page shows.
+LOOKS = ("curl", "kiwi-ctl status", "redis-cli info")
 SECONDS = 120
 
 
 class Page:
-    """[(section, machine, command, [lines shown])] and the configuration of node 1, if the page has one."""
+    """`steps` is [(section, machine, command, [lines shown])]. `conf` is the configuration of node 1, if any."""
 
     def __init__(self, text):
         self.conf = "".join(re.findall(r"```ini\n(.*?)```", text, re.S)[:1])
@@ -54,7 +55,7 @@ class Machines:
         return self.ports[str(host), port]
 
     def translate(self, machine, text):
-        """Addresses and folders of the page, as they are here."""
+        """Replaces the page's addresses and folders by the local ones."""
         text = re.sub(r"10\.0\.0\.(\d):(\d+)", lambda m: f"127.0.0.1:{self.port(m[1], m[2])}", text)
         text = re.sub(r"127\.0\.0\.1:(6379|9722)\b", lambda m: f"127.0.0.1:{self.port(self.host(machine), m[1])}", text)
         text = re.sub(r"(?<![\w/])/(var/lib|etc)/", rf"{self.root}/{machine}/\1/", text)
@@ -110,7 +111,7 @@ class Machines:
 
 
 def follow(machines, section, machine, command, shown):
-    """Runs one command of the page until it shows what stands there."""
+    """Runs one command of the page until it prints what the page shows."""
     said = [""]
 
     def agrees():

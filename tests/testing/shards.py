@@ -9,7 +9,7 @@ from testing.server import close_all
 from testing.wait import wait_until
 
 SLOTS = 16384
-ENDED = ("success", "failed", "cancelled")  # These are the final states of a migration.
+ENDED = ("success", "failed", "cancelled")  # The final states of a migration.
 
 
 def key_slot(key):

@@ -15,7 +15,7 @@ from testing.server import Server
 class SmallDisk:
     def __init__(self, megabytes):
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="kiwi-disk-"))
-        # It ends with our end of the pipe.
+        # The process exits when our end of the pipe closes.
         hold = f"mount -t tmpfs -o size={megabytes}m none {self.folder} && echo mounted && exec cat"
         self.holder = subprocess.Popen(["unshare", "-rm", "sh", "-c", hold], stdin=subprocess.PIPE,
                                        stdout=subprocess.PIPE, stderr=subprocess.PIPE)
@@ -25,11 +25,11 @@ class SmallDisk:
             pytest.skip(f"this machine does not allow mounting a tmpfs in a namespace: {why}")
 
     def inside(self, path=""):
-        """The same place as seen from here."""
+        """Returns the path by which this process reaches the disk."""
         return pathlib.Path(f"/proc/{self.holder.pid}/root{self.folder}") / path
 
     def fill(self, leave=0):
-        """Until nothing fits, or so many bytes are left."""
+        """Fills the disk completely, or until the given number of bytes is left."""
         with open(self.inside("filler"), "ab", buffering=0) as filler:
             spare = shutil.disk_usage(self.inside()).free - leave
             for size in (1 << 20, 4096, 1) if leave == 0 else (min(spare, 1 << 20), 4096):
@@ -63,7 +63,7 @@ class SmallDiskServer(Server):
                 *super().command_line()]
 
     def states(self):
-        """The folders of states that lie on the disk."""
+        """Returns the state directories on the disk."""
         folder = self.disk.inside("data")
         return sorted(p.name for p in folder.iterdir() if p.name.startswith("state"))
 

@@ -1,4 +1,4 @@
-"""What Valkey 9.1 has changed since the reference server, Valkey 8.1. Kiwi follows 9.1.
+"""The changes between the reference server, Valkey 8.1, and Valkey 9.1. Kiwi follows 9.1.
 
 Comparisons accept these differences. integration/commands/newer_commands_test.py records the replies of 9.1.
 """

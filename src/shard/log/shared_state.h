@@ -44,8 +44,8 @@ std::vector<std::string> MakeConfigCommand(std::string_view name,
 bool IsSharedChange(const std::vector<std::string>& args);
 // Returns the records of the ACL users and of their version, or nothing if there are none. The caller holds a stripe.
 std::string EncodeUsers(const keyspace::Records& records);
-// Replaces those records by `encoded`. With `add`, it keeps the users that `encoded` lacks, and does not install a
-// default user that has no password.
+// Replaces those records by `encoded`. With `add`, it keeps the users that `encoded` lacks, and never replaces an
+// existing default user by an open one.
 Status InstallEncodedUsers(keyspace::Records& records, std::string_view encoded, bool add = false);
 // Returns the command by which a generation begins with encoded users. It has no effect on a shard that has a
 // later version.

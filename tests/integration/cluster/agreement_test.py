@@ -28,7 +28,7 @@ def test_a_standalone_node_applies_its_options_at_each_start(start_node):
     node.kill()
     node.args["hash-max-listpack-entries"] = 8
     node.start()
-    # What holds keys stays, also where the keys are in the log alone; the rest is as the file says.
+    # The number of databases stays if they hold keys, even keys that are only in the log. The rest follows the file.
     assert (setting(node, "databases"), setting(node, "hash-max-listpack-entries")) == ("30", "8")
     assert node.command("GET", "a", db=29) == b"b"
     assert "database 29 holds 1 keys" in node.log.read_text()
@@ -76,7 +76,7 @@ def test_nodes_with_different_files_agree():
 
 
 def test_a_transaction_cannot_wait_for_the_log(node, client):
-    """CONFIG SET of what is replicated, inside EXEC, once waited for locks that EXEC itself held."""
+    """Regression test: CONFIG SET of a replicated setting inside EXEC waited for locks that EXEC held."""
     mixed, databases, local = client.pipeline(in_multi(
         ("CONFIG", "SET", "hash-max-listpack-entries", 5, "timeout", 5), ("CONFIG", "SET", "databases", 20),
         ("CONFIG", "SET", "timeout", 5)))[-1]
@@ -94,7 +94,7 @@ def test_a_refused_config_set_brings_back_no_older_value(cluster):
 
 
 def test_config_set_on_a_follower_counts_although_its_own_copy_has_the_value(cluster):
-    """That copy may be out of date."""
+    """The follower's copy may be out of date."""
     leader, follower = cluster.wait_serving(), cluster.followers()[0]
     before = leader.status()["last_index"]
     ok(follower.command("CONFIG", "SET", "maxmemory-policy", setting(follower, "maxmemory-policy")))
@@ -131,7 +131,7 @@ def test_a_setting_changes_at_its_place_in_a_transaction(cluster):
 
 @pytest.mark.slow
 def test_a_transaction_too_large_for_the_log_is_refused(start_cluster):
-    """A leader once took transactions that its followers refused for ever, and no write went on."""
+    """Regression test: a leader accepted transactions that its followers refused forever, which blocked all writes."""
     value = b"x" * (100 << 20)
     options = {"raft.election-timeout-min-ms": 1000, "raft.log-max-bytes": "2gb", "client-query-buffer-limit": "2gb"}
     cluster = start_cluster(options)

@@ -1,4 +1,4 @@
-"""Wall clocks that are wrong for a while: times to live go on, absolute times mean the corrected clock."""
+"""While a wall clock is wrong, times to live keep running. Absolute times refer to the corrected clock."""
 import time
 
 import pytest
@@ -18,7 +18,7 @@ def set_clock(client, ahead_ms):
 
 
 def expiry_works(client, ahead_ms=0):
-    """Both kinds of expiry, on a server whose wall clock is so much ahead of this test's."""
+    """Checks relative and absolute expiry on a server whose wall clock is ahead of the test's."""
     def now_s():
         return time.time() + ahead_ms / 1000
     *_, (stored, left_ms) = client.pipeline([("MULTI",), ("SET", "lock", "me", "PX", 300), ("PTTL", "lock"), ("EXEC",)])
@@ -61,7 +61,7 @@ def test_expiry_works_after_a_restart_with_a_corrected_clock(start_node):
 
 
 def test_an_idle_server_learns_that_its_clock_was_set(start_node):
-    """Else a restart would take the difference for time that has passed."""
+    """Otherwise a restart would count the correction as elapsed time."""
     node = start_node(CLOCK_FAULTS)
     with node.client() as client:
         set_clock(client, -DAY_MS)

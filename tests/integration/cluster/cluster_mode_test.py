@@ -28,7 +28,7 @@ def cli(port, *args):
 
 
 def slots_master(client):
-    """The port of the master in CLUSTER SLOTS, and how many replicas it names; None without one."""
+    """Returns the master's port in CLUSTER SLOTS and the number of replicas, or None without a master."""
     slots = client.command("CLUSTER", "SLOTS")
     if isinstance(slots, RespError) or len(slots) != 1:
         return None
@@ -129,7 +129,7 @@ def test_failover_moves_the_map(cluster):
         assert cli(server.port, "GET", "kept") == "yes", "redis-cli -c after the failover"
     old.start()
     cluster.leader()
-    with old.client() as client:  # it knows the others from its own checkpoint and log
+    with old.client() as client:  # It knows the other nodes from its own checkpoint and log.
         wait_until("the node is back", lambda: slots_master(client) == (new.port, 2))
 
 
@@ -185,7 +185,7 @@ def test_followers_serve_everything_without_cluster_mode(start_cluster):
 
 
 def test_wait_costs_no_thread(start_cluster):
-    """Many clients wait for a node that is gone: others are served meanwhile; they end in time."""
+    """Many clients wait for a dead node. Other clients are served meanwhile, and the waits time out."""
     cluster = start_cluster(STEADY)
     leader, gone = cluster.leader(), cluster.followers()[0]
     gone.kill()
@@ -221,7 +221,7 @@ def test_wait_costs_no_thread(start_cluster):
 
 
 def unblocked_from_elsewhere(leader, client):
-    """CLIENT UNBLOCK ends a WAIT as its time would, or with an error; who does not wait is left alone."""
+    """CLIENT UNBLOCK ends a WAIT like a timeout, or with an error. It ignores clients that do not wait."""
     number = client.command("CLIENT", "ID")
     client.command("SET", "a", 2)
     with leader.client() as other:

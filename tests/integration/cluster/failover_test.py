@@ -1,4 +1,4 @@
-"""Tests of a cluster of servers: it forms, loses its leader, hands over, takes nodes in, and lets them go."""
+"""A cluster forms, loses its leader, transfers the leadership, and adds and removes nodes."""
 import functools
 import signal
 import time
@@ -12,7 +12,7 @@ from testing.resp import RespError, encode, error_of, info, ok
 from testing.server import FAULTS
 from testing.wait import wait_until
 
-BACK_SECONDS = 30  # service is back at the latest after this; on an idle machine it takes three
+BACK_SECONDS = 30  # Service must resume within this time. On an idle machine it takes three seconds.
 
 
 @pytest.fixture
@@ -24,7 +24,7 @@ def cluster(start_cluster):
 
 
 def test_every_node_accepts_writes(cluster):
-    """Formed by initial-members: what one node took, all have."""
+    """In a cluster formed by initial-members, a write through any node reaches all nodes."""
     for node in cluster.servers:
         assert node.command("SET", f"through{node.id}", node.id) == "OK"
     for node in cluster.servers:
@@ -33,7 +33,7 @@ def test_every_node_accepts_writes(cluster):
 
 
 def test_a_killed_leader_loses_no_write(cluster):
-    """kill -9 of the leader: what was acknowledged is there, and another serves soon."""
+    """After kill -9 of the leader, another node soon serves all acknowledged writes."""
     leader = cluster.leader()
     acked = [f"kept{i}" for i in range(50)]
     for key in acked:
@@ -50,7 +50,7 @@ def test_a_killed_leader_loses_no_write(cluster):
 
 
 def test_a_stopping_leader_hands_over(cluster):
-    """SIGTERM to the leader: another leads before it is gone, at a higher term, without a timeout."""
+    """After SIGTERM to the leader, another node leads in a higher term before the old one exits."""
     leader = cluster.leader()
     term = leader.status()["term"]
     leader.stop()
@@ -72,7 +72,7 @@ def test_leadership_moves_on_request(cluster):
 
 
 def test_nodes_come_and_go(cluster):
-    """A fourth joins through a follower, gets a snapshot and votes; one is removed for good."""
+    """A fourth node joins through a follower, gets a snapshot and votes. Then a node is removed permanently."""
     leader = cluster.leader()
     follower = cluster.followers()[0]
     with leader.client() as client:
@@ -101,8 +101,8 @@ def test_nodes_come_and_go(cluster):
 
 
 @pytest.mark.slow
-def test_the_majority_is_not_removed(cluster):
-    """With a voter down, removing another that is up would end the service for good: refused, even if forced."""
+def test_a_removal_that_would_lose_the_majority_is_refused(cluster):
+    """With one voter down, removing a running one would end the service permanently, so even FORCE is refused."""
     first = cluster.wait_serving()
     down = next(n for n in cluster.servers if n is not first)
     down.kill()
@@ -114,7 +114,7 @@ def test_the_majority_is_not_removed(cluster):
         now = leader and (leader.id, leader.status().get("term"))
         if now != reign:
             reign, since = now, time.monotonic()
-        # A leader takes the dead node for dead after two of its election timeouts.
+        # A leader considers a node dead after two election timeouts.
         if not leader or time.monotonic() - since < 4 * STEADY[ELECTION] / 1000:
             return None
         up = next(n for n in cluster.servers if n not in (leader, down))
@@ -127,7 +127,7 @@ def test_the_majority_is_not_removed(cluster):
 
 
 def test_a_partitioned_leader_serves_nobody(cluster):
-    """A leader that is cut off takes nothing; after healing all is one again."""
+    """A leader that is cut off accepts nothing. After the partition heals, all nodes agree again."""
     leader = cluster.leader()
     others = [n for n in cluster.servers if n is not leader]
     for other in others:
@@ -198,7 +198,6 @@ def test_kiwi_ctl_finds_the_leader_from_any_node(cluster):
 
 
 def test_faults_are_refused_unless_enabled(client):
-    """Without fault.enabled in the configuration nothing can be broken on purpose."""
     for command in ("FAULT.INJECT crash", "FAULT.LIST", "FAULT.CLEAR", "FAULT.LOG", "FAULT.DISK clear 1"):
         reply = client.command(*command.split())
         assert isinstance(reply, RespError) and "fault.enabled yes" in reply, (command, reply)

@@ -1,4 +1,4 @@
-"""Nodes that join a cluster or leave it: whom they serve meanwhile, and what they tell the others."""
+"""Nodes that join or leave a cluster: which clients they serve meanwhile, and what they report."""
 import contextlib
 import json
 import socket
@@ -33,7 +33,7 @@ def serves(server):
 
 
 def test_a_node_joins_by_itself():
-    """Until it has the cluster's data it serves nobody, and says so; nothing is written or read before."""
+    """Until the node has the cluster's data, it refuses reads and writes, and says why."""
     raft_port = free_port()
     node = joiner(f"127.0.0.1:{free_port()},127.0.0.1:{raft_port}")
     node.start(wait=False)
@@ -73,7 +73,7 @@ def test_nodes_report_that_nobody_created_the_cluster():
 
 @pytest.mark.slow
 def test_a_node_killed_while_joining_still_joins():
-    """Killed at any moment of it, a node is a member in the end, and served nobody before."""
+    """Whenever it is killed, the node becomes a member in the end, and serves no client before that."""
     first = lone()
     for i in range(200):
         assert first.ask("SET", f"key{i}", "x" * 1000) == "OK"
@@ -169,7 +169,7 @@ def test_kiwi_ctl_joins_a_blank_node():
 
 @pytest.mark.slow
 def test_a_one_way_partition_fails_the_health_check(start_cluster):
-    """A follower that hears the leader and is not heard by it serves nobody, and /health says so."""
+    """A follower that hears the leader, but cannot reach it, serves no client, and /health says so."""
     cluster = start_cluster(FAULTS | STEADY, metrics=True)
     for server in cluster.servers:
         wait_until("it is healthy", lambda s=server: health(s) == (200, "ok"))
@@ -202,7 +202,7 @@ def expect_end(client):
 
 @pytest.mark.slow
 def test_a_removed_node_sends_its_clients_away(start_cluster):
-    """It says what happened and where the cluster is, to those who wait as well, and ends their connections."""
+    """It tells all clients, including waiting ones, why it stops and where the cluster is, and disconnects them."""
     cluster = start_cluster(FAULTS | STEADY | {"raft.leader-wait-ms": 60000}, metrics=True)
     leader, removed = cluster.leader(), cluster.followers()[0]
     wait_until("it is healthy", lambda: health(removed) == (200, "ok"))
@@ -210,7 +210,7 @@ def test_a_removed_node_sends_its_clients_away(start_cluster):
 
     idle, waits = removed.client(), [removed.client() for _ in range(2)]
     assert idle.command("PING") == "PONG"
-    # What these ask for does not reach the leader any more.
+    # These requests no longer reach the leader.
     node_id = removed.args["raft.node-id"]
     cut = removed.ask("FAULT.INJECT", "partition", "from", node_id, "to", leader.args["raft.node-id"])
     assert not isinstance(cut, RespError), cut

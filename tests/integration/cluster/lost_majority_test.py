@@ -176,7 +176,7 @@ def test_a_single_node_with_a_damaged_log_goes_on_from_its_checkpoint(node):
 
 @pytest.mark.parametrize("blank", [False, True])
 def test_a_job_does_not_recover_beside_silent_members(start_cluster, tmp_path, blank):
-    """They may hold the generation that its last run began."""
+    """The silent members may hold the generation that the job's last run began."""
     cluster = start_cluster({"raft.bootstrap": "no"})
     succeeded(ctl("backup", tmp_path / "backup", node=cluster.leader()))
     for server in cluster.servers:

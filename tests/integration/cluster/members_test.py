@@ -34,7 +34,7 @@ def grown(size, options=None):
 
 
 def check(cluster):
-    """Everybody takes writes and has the first key."""
+    """Checks that every node accepts writes and has the first key."""
     cluster.wait_serving(90)
     for node in cluster.servers:
         assert node.ask("GET", "first") == b"1", f"lost on node {node.id}"
@@ -85,7 +85,7 @@ def test_a_member_is_replaced(checkpoint):
 @pytest.mark.parametrize("end", ["stop", "kill"])
 @pytest.mark.slow
 def test_the_last_voter_leads_after_each_restart(end):
-    """The only voter that is left leads again after each restart, however it ended."""
+    """The last remaining voter leads again after each restart, however it was stopped."""
     cluster = grown(2)
     leader = cluster.leader()
     other = cluster.followers()[0]
@@ -100,7 +100,7 @@ def test_the_last_voter_leads_after_each_restart(end):
 
 
 def test_the_only_voter_beside_a_learner_restarts():
-    """With a replication factor of 1 the second node stays a learner: the first needs nobody to lead."""
+    """With a replication factor of 1, the second node stays a learner, so the first can lead alone."""
     cluster = grown(1, {"raft.replication-factor": 1})
     only = cluster.nodes[1]
     learner = grow(cluster, 2, votes=False)
@@ -114,7 +114,7 @@ def test_the_only_voter_beside_a_learner_restarts():
 
 
 def test_a_promotion_that_would_lose_the_majority_is_refused():
-    """A lone node and a learner that is not there would be two voters without a majority, for good."""
+    """Promoting an absent learner beside a single voter would lose the majority permanently."""
     cluster = grown(1)
     only = cluster.nodes[1]
     assert only.ask("RAFT.NODE", "ADD", 2, f"127.0.0.1:{free_port()}") == "OK"
@@ -140,7 +140,7 @@ def wait_for_addresses(cluster):
 
 @pytest.mark.slow
 def test_members_change_their_addresses():
-    """A node that starts at another address is found there: one, then two at once."""
+    """The cluster finds a node that restarts at another address, and also two such nodes at once."""
     cluster = grown(3)
     first, second, third = cluster.servers
     move(third)
@@ -151,7 +151,7 @@ def test_members_change_their_addresses():
     first.start(wait=False)
     second.start(wait=False)
     wait_for_addresses(cluster)
-    for node in cluster.servers:  # it is on their disks, too
+    for node in cluster.servers:  # The new addresses are also on their disks.
         node.kill()
     for node in cluster.servers:
         node.start(wait=False)
@@ -160,7 +160,7 @@ def test_members_change_their_addresses():
 
 @pytest.mark.slow
 def test_all_members_change_their_addresses_at_once():
-    """No node finds another one: an operator tells one where one is, and their leader where the last one is."""
+    """No node can find another. An operator gives one node a peer's address, and then gives the leader the last one."""
     cluster = grown(3)
     first, second, third = cluster.servers
     for node in cluster.servers:

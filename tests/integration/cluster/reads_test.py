@@ -44,7 +44,7 @@ def heal(cluster):
 
 
 def test_each_connection_has_its_own_consistency_level(cluster):
-    """The option is for those that have chosen nothing; RESET goes back to it."""
+    """The option applies to connections that have not chosen a level. RESET returns to it."""
     node = followers(cluster)[1][0]
     with node.client() as plain, node.client() as chosen:
         assert plain.command("CLIENT", "CONSISTENCY") == b"linearizable", "the default"
@@ -65,7 +65,7 @@ def test_each_connection_has_its_own_consistency_level(cluster):
 
 
 def test_a_connection_sees_its_own_writes(cluster):
-    """On a follower, too, and at every level: the node has applied a write before it answers it."""
+    """This holds on followers and at every level, because a node applies a write before it replies."""
     leader, (node, _) = followers(cluster)
     with node.client() as client, leader.client() as other:
         for level in (["LINEARIZABLE"], ["BOUNDED", 60000], ["ANY"]):
@@ -77,7 +77,7 @@ def test_a_connection_sees_its_own_writes(cluster):
                     "behind the write in one batch"
                 assert client.pipeline([("MULTI",), ("GET", "own"), ("STRLEN", "own"), ("EXEC",)])[-1] == \
                     [f"p{i}".encode(), len(f"p{i}")], "reads in MULTI"
-        # One batch may change its mind: what asks for all sees all.
+        # A batch may change its level, and a linearizable read in it sees all writes.
         for i in range(100):
             assert other.command("SET", "theirs", i) == "OK", "SET on another node"
             replies = client.pipeline([("CLIENT", "CONSISTENCY", "ANY"), ("GET", "theirs"),
@@ -87,8 +87,8 @@ def test_a_connection_sees_its_own_writes(cluster):
 
 
 @pytest.mark.slow
-def test_cut_off_followers_read_by_their_level(cluster):
-    """Bounded reads go on until the bound and no further, reads of any age for ever, others not at all."""
+def test_isolated_followers_answer_reads_by_level(cluster):
+    """Bounded reads work until the bound has passed, ANY reads always work, and linearizable reads fail."""
     leader, (node, _) = followers(cluster)
     assert leader.ask("SET", "news", "old") == "OK"
     refused = node.status()["reads_stale_refused"]
@@ -96,7 +96,7 @@ def test_cut_off_followers_read_by_their_level(cluster):
         bounded.command("CLIENT", "CONSISTENCY", "BOUNDED", BOUND_MS)
         anyhow.command("CLIENT", "CONSISTENCY", "ANY")
         assert bounded.command("GET", "news") == b"old", "a bounded read while all is well"
-        until = time.monotonic() + BOUND_MS / 1000  # its proof is renewed meanwhile, or this stalls
+        until = time.monotonic() + BOUND_MS / 1000  # This stalls unless the node renews its proof of freshness.
         while time.monotonic() < until:
             assert bounded.command("GET", "news") == b"old", "and again"
 
@@ -115,7 +115,7 @@ def test_cut_off_followers_read_by_their_level(cluster):
             assert asked - acknowledged <= BOUND_MS / 1000, "older than the bound"
         assert latest - cut > 0.3, f"it was served for {latest - cut:.2f} s only"
         assert reply.startswith("MASTERDOWN "), reply
-        # What is new enough for one connection is not for another, and the other way round.
+        # Each connection has its own bound, so the same data may be fresh enough for only one of them.
         assert node.ask("PING") == "PONG", "what reads nothing"
         assert anyhow.command("GET", "news") == b"old", "a read of any age"
         assert anyhow.pipeline([("MULTI",), ("GET", "news"), ("EXEC",)])[-1] == [b"old"], "in MULTI"
@@ -130,7 +130,7 @@ def test_cut_off_followers_read_by_their_level(cluster):
 
         heal(cluster)
         bounded.command("CLIENT", "CONSISTENCY", "BOUNDED", BOUND_MS)
-        time.sleep(BOUND_MS / 1000 + 0.05)  # from here on, the old value would be too old
+        time.sleep(BOUND_MS / 1000 + 0.05)  # From here on, the old value would be too stale.
         assert bounded.command("GET", "news") == b"new", "bounded, after healing"
         assert strict.command("GET", "news") == b"new", "linearizable, after healing"
         wait_until("reads of any age come to see it", lambda: anyhow.command("GET", "news") == b"new")
@@ -138,8 +138,8 @@ def test_cut_off_followers_read_by_their_level(cluster):
 
 @pytest.mark.slow
 def test_a_last_node_still_answers(start_cluster):
-    """Two of three are dead: what one has can be read at once by those who ask for no more."""
-    # whoever waits for a leader, waits in vain
+    """With two of three nodes dead, the last one answers weak reads at once."""
+    # A request that waited for a leader would take this long.
     cluster = start_cluster({"raft.leader-wait-ms": 60000})
     others = [cluster.leader(), cluster.followers()[0]]
     node = cluster.followers()[1]
@@ -153,7 +153,7 @@ def test_a_last_node_still_answers(start_cluster):
         killed = time.monotonic()
         client.command("CLIENT", "CONSISTENCY", "ANY")
         assert client.command("GET", "last") == b"seen", "without a leader"
-        # Nobody can log that the key has gone, and a weak read does not ask anybody to.
+        # No leader can log the key's deletion, and a weak read does not request it.
         time.sleep(max(0, killed + life_s + 0.1 - time.monotonic()))
         if killed - begin < life_s * 0.9:
             assert client.command("MGET", "last", "brief") == [b"seen", b"yes"], "a key past its time"
@@ -163,7 +163,7 @@ def test_a_last_node_still_answers(start_cluster):
 
 
 def test_a_read_only_node_refuses_writes(cluster):
-    """network.read-only: of its own clients; what others write arrives, and keys expire."""
+    """network.read-only refuses the writes of the node's own clients. Replicated writes arrive, and keys expire."""
     leader, (node, _) = followers(cluster)
     for read_only in (node, leader):
         writer = leader if read_only is node else node
@@ -185,7 +185,7 @@ def test_a_read_only_node_refuses_writes(cluster):
 
 
 def test_readonly_connections_read_at_their_level(start_cluster):
-    """cluster-enabled yes: READONLY connections read at their level; without a leader, if it needs none."""
+    """With cluster-enabled, READONLY connections read at their level, even without a leader if the level allows it."""
     cluster = start_cluster({"cluster-enabled": "yes", **STEADY})
     leader = cluster.leader()
     follower, other = cluster.followers()
@@ -214,7 +214,7 @@ def test_readonly_connections_read_at_their_level(start_cluster):
 
 @pytest.mark.slow
 def test_read_latency_is_reported_by_level(start_cluster):
-    """kiwi_read_seconds and RAFT.STATUS tell the levels apart; a write is none of them."""
+    """kiwi_read_seconds and RAFT.STATUS distinguish the levels, and do not count writes."""
     cluster = start_cluster(STEADY, metrics=True)
     leader, follower = cluster.leader(), cluster.followers()[0]
 
@@ -239,7 +239,7 @@ def test_read_latency_is_reported_by_level(start_cluster):
             load(server, level)
             after = counts(server)
             grown = {name: after[name] - before[name] for name in after if after[name] != before[name]}
-            # A lease can end while a busy machine holds everybody up; then the leader asks around.
+            # A lease can expire on a busy machine, and the leader then asks a quorum.
             if len(set(grown) & {"lease", "read_index"}) < 2:
                 break
         assert list(grown) == [label] and 10 <= grown[label] <= 30, (level, grown)

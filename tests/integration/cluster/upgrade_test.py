@@ -23,7 +23,7 @@ def steps_of(section):
 
 
 def assert_refuses_to_start(server):
-    """An older build than the data need ends with the reason, and so does a newer one that acts as the older."""
+    """A build that is too old for the data exits with the reason. So does a newer one that is held at the old level."""
     server.stop()
     for binary, limit in ((paths.kiwi_server(), 0), (next_build(), 1)):
         server.binary, server.args[HOLD] = binary, limit

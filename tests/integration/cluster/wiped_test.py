@@ -1,4 +1,4 @@
-"""Members that lose their disk, and logs that come back under an id that is not theirs any more."""
+"""Members lose their disks, and old logs return under an id that no longer belongs to them."""
 import shutil
 
 import pytest
@@ -16,7 +16,7 @@ def cluster(start_cluster):
 
 
 def empty(node):
-    """Power is cut, and the disk is replaced by an empty one."""
+    """Kills the node, and replaces its disk by an empty one."""
     node.kill()
     shutil.rmtree(node.folder)
 
@@ -26,7 +26,7 @@ def says(node, text):
 
 
 def wait_voter(cluster, node_id, seconds=120):
-    """Until the node votes (again), by its own word as well, and takes writes, as all others do."""
+    """Waits until all nodes, including this one, list the node as a voter, and all accept writes."""
     def votes():
         leader = cluster.claimed_leader()
         return (cluster.nodes[node_id].status().get("part") == "voter"
@@ -52,14 +52,14 @@ def lead(cluster, node):
 
 
 def refuses(node):
-    """Answers with an error, never with an empty value."""
+    """Checks that the node replies with an error, never with an empty value."""
     reply = node.ask("GET", "acked", timeout=60)
     assert isinstance(reply, RespError), f"node {node.id} answers {reply!r} without a majority"
 
 
 @pytest.mark.slow
 def test_an_emptied_member_does_not_vote(cluster):
-    """One of three is down, the second loses its disk: what only the third has must not be lost."""
+    """One of three nodes is down, and a second loses its disk. Writes that only the third has must survive."""
     leader = cluster.leader()
     late, emptied = (n for n in cluster.servers if n is not leader)
     late.stop()
@@ -69,7 +69,7 @@ def test_an_emptied_member_does_not_vote(cluster):
     late.start(wait=False)
     emptied.start(wait=False)
     wait_state(emptied, "blank", "has no leader")
-    for _ in range(3):  # each waits for a leader for longer than an election takes
+    for _ in range(3):  # Each waits for a leader for longer than an election takes.
         refuses(late)
         refuses(emptied)
     leader.start(wait=False)
@@ -79,7 +79,7 @@ def test_an_emptied_member_does_not_vote(cluster):
 
 @pytest.mark.slow
 def test_each_member_is_emptied_in_turn(cluster):
-    """Under a living leader each comes back by itself; in the end none of the first disks is left."""
+    """While a leader runs, each member rejoins by itself. In the end, none of the original disks is left."""
     assert cluster.leader().ask("SET", "first", "1") == "OK"
     for node in cluster.servers:
         empty(node)
@@ -142,7 +142,7 @@ def test_a_cluster_begins_with_all_its_members():
 
 @pytest.mark.parametrize("others_run", [True, False])
 def test_the_emptied_first_node_of_a_grown_cluster_founds_no_other(others_run):
-    """That node has no list of peers."""
+    """The first node has no list of peers."""
     cluster = Cluster(STEADY, size=0)
     first = cluster.nodes[1] = cluster.new_node(1)
     ok(cluster.start().leader().command("SET", "acked", "yes"))
@@ -166,7 +166,7 @@ def test_the_emptied_first_node_of_a_grown_cluster_founds_no_other(others_run):
 
 
 def test_a_joined_member_is_emptied(cluster):
-    """It asks to join again, and the leader knows it by its address: it keeps its id."""
+    """The node asks to join again. The leader recognizes its address, so it keeps its id."""
     assert cluster.leader().ask("SET", "first", "1") == "OK"
     joined = cluster.new_node(4)
     joined.args["raft.join"] = f"127.0.0.1:{cluster.nodes[1].raft_port}"
@@ -182,7 +182,7 @@ def test_a_joined_member_is_emptied(cluster):
 
 @pytest.mark.slow
 def test_a_duplicate_node_id_does_no_harm(cluster):
-    """The second one harms nobody. Once the first one is gone, it takes its place."""
+    """The duplicate disturbs no member, and takes the original's place once that is gone."""
     first = cluster.followers()[0]
     second = Server({**first.args, "raft.port": free_port()}).start(wait=False)
     wait_state(second, "blank", f"node {first.id} is running")
@@ -196,7 +196,7 @@ def test_a_duplicate_node_id_does_no_harm(cluster):
 
 @pytest.mark.slow
 def test_a_disk_of_an_earlier_cluster_is_refused(cluster):
-    """From an earlier cluster with the same configuration: it must not mix its entries with the new ones."""
+    """The earlier cluster had the same configuration, but its entries must not mix with the new ones."""
     assert cluster.leader().ask("SET", "old", "1") == "OK"
     for node in cluster.servers:
         node.stop()

@@ -24,7 +24,7 @@ def login(server, user, password):
 
 
 def is_closed(client):
-    """Whether the server has closed the connection."""
+    """Returns true if the server has closed the connection."""
     try:
         client.sock.settimeout(20)
         return client.sock.recv(1) == b""
@@ -130,7 +130,7 @@ def test_replies_match_redis(node, reference):
     assert not differences, f"{len(differences)} replies differ:\n" + "\n".join(differences[:30])
 
 
-# What several connections do, one after the other: (connection, command …). "+name user password" opens one.
+# The steps of several connections, as (connection, command …). "+name user password" opens a connection.
 SCENES = [
     ("admin", "ACL", "SETUSER", "bob", "on", ">pw", "+@all", "-@string", "+set", "-debug", "~b:*", "&*"),
     ("+bob", "bob", "pw"),
@@ -159,7 +159,7 @@ SCENES = [
 
 
 def without_moments(reply):
-    """Of ACL LOG: the age and the address of a client differ."""
+    """Removes the fields of ACL LOG that differ between servers: the age and the client's address."""
     if not isinstance(reply, list):
         return reply
     if reply[:1] == [b"count"]:
@@ -215,7 +215,7 @@ def test_users_survive_a_kill_and_checkpoints(node):
 def holds_password(path):
     try:
         return PASSWORD.encode() in path.read_bytes()
-    except FileNotFoundError:  # the log has renamed it meanwhile
+    except FileNotFoundError:  # The server has renamed the file meanwhile.
         return False
 
 
@@ -303,7 +303,7 @@ def test_configured_users_follow_their_file():
         assert admin.command("ACL", "LIST") == wanted
     server.kill()
     server.file.write_text(f"[network]\nrequirepass = {PASSWORD}2\n")
-    with server.open_for("default", PASSWORD + "2") as admin:  # bob and later went with their lines
+    with server.open_for("default", PASSWORD + "2") as admin:  # bob and later were deleted with their lines.
         assert admin.command("ACL", "USERS") == [b"default"]
     server.kill()
     server.file.write_text("")

@@ -1,4 +1,4 @@
-"""Clients that wait for a key: in which order they are served, by which node, and what ends their wait."""
+"""Blocked clients: the order in which they are served, which node serves them, and what ends their wait."""
 import re
 import threading
 import time
@@ -41,7 +41,7 @@ def test_blocked_clients_are_served_in_order(node, client):
 
 
 def test_leftover_elements_go_to_the_next_blocked_client(node, client):
-    """What a woken client leaves is for the next one; one that comes too late waits no longer than it wanted."""
+    """The next client gets the elements that a woken one leaves. A client that gets none still times out."""
     first, second = waiting(node, "BLPOP", "k1", "k2", 0), waiting(node, "BLPOP", "k2", 0)
     client.pipeline([("MULTI",), ("RPUSH", "k2", "x"), ("RPUSH", "k1", "y"), ("EXEC",)])
     assert first.read() == [b"k1", b"y"], "the first of its keys serves, as in Valkey"
@@ -59,7 +59,7 @@ def test_leftover_elements_go_to_the_next_blocked_client(node, client):
 
 
 def test_a_push_replies_after_blocked_clients_are_served(node, client):
-    """Its reply waits for them, through chains of lists as well."""
+    """The push's reply waits for the woken clients, also through chains of lists."""
     for _ in range(50):
         mover = waiting(node, "BLMOVE", "a", "b", "LEFT", "RIGHT", 0)
         taker = waiting(node, "BLPOP", "b", 0)
@@ -153,7 +153,7 @@ def test_blocked_clients_outlast_disk_errors_and_full_memory(start_node):
 
 
 def test_a_killed_client_takes_nothing(start_node):
-    """Not even before its connection is closed."""
+    """This holds even before its connection is closed."""
     node = start_node(THREADS)
     client = node.client()
     for kill in (lambda number: ("CLIENT", "KILL", "ID", number), lambda _: ("ACL", "DELUSER", "worker")) * 25:
@@ -170,7 +170,7 @@ def test_a_killed_client_takes_nothing(start_node):
 
 
 def test_client_unblock_works_during_a_pause(start_node):
-    """A waiting client is let go in time, even if the connection moves during CLIENT PAUSE."""
+    """A blocked client is released even if its connection moves to another loop during CLIENT PAUSE."""
     node = start_node(THREADS)
     client = node.client()
     clients = [waiting(node, "BLPOP", "q", 0) for _ in range(8)]
@@ -185,7 +185,7 @@ def test_client_unblock_works_during_a_pause(start_node):
 
 @pytest.mark.slow
 def test_waiters_move_between_threads(start_node):
-    """Each job is given once while connections move all the time."""
+    """Each job is delivered once while connections keep moving between loops."""
     jobs, popped, done = 4000, [], threading.Event()
     node = start_node(THREADS)
     client = node.client()
@@ -212,14 +212,14 @@ def test_waiters_move_between_threads(start_node):
 
 
 def moments(server):
-    """What clients that wait are told in situations that Redis knows."""
+    """Returns the replies that blocked clients get in situations that Redis also supports."""
     with server.client() as client:
         def told(wait, *commands):
             client.command("FLUSHALL")
             with waiting(server, *wait.split()) as waits:
                 return client.pipeline([command.split() for command in commands]), waits.read()
 
-        # The commands behind a push find it served.
+        # The commands after a push see that the blocked client was served.
         yield told("BLPOP q 0", "RPUSH q x", "LPOP q")
         yield told("BLPOP q 0", "RPUSH q x", "LLEN q", "EXISTS q")
         yield told("BZPOPMAX q 0", "ZADD q 1 x 2 y", "ZCARD q")
@@ -231,7 +231,7 @@ def moments(server):
         yield told("BZPOPMIN a b 0", "RPUSH a x", "ZADD b 1 x")
         yield told("BLMPOP 0 3 a b c LEFT", "SET a text", "RPUSH c x")
         yield told("BLPOP a b 0", "MULTI", "RPUSH b x", "RPUSH a y", "EXEC")
-        # Streams and groups that go.
+        # Streams and groups that are deleted.
         for gone in ("DEL s", "PEXPIRE s 20", "XGROUP DESTROY s g", "SET s text"):
             client.command("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
             with waiting(server, *"XREADGROUP GROUP g c BLOCK 0 STREAMS s >".split()) as waits:
@@ -260,14 +260,14 @@ def test_timeout_unblock_and_disconnect_end_a_wait(node, client):
             wait_blocked(node, 1)
             assert client.command("CLIENT", "UNBLOCK", number, how) == 1
             assert waits.read() == reply
-        # Another type is not what it waits for.
+        # A value of another type does not end the wait.
         waits.send(encode("BLPOP", "q", 0))
         wait_blocked(node, 1)
         client.command("SET", "q", 1)
         client.command("DEL", "q")
         client.command("RPUSH", "q", "x")
         assert waits.read() == [b"q", b"x"]
-    # Who has left takes nothing.
+    # A disconnected client takes nothing.
     waiting(node, "BLPOP", "q", 0).close()
     wait_blocked(node, 0)
     client.command("RPUSH", "q", "y")
@@ -324,7 +324,7 @@ def test_a_node_that_is_cut_off_releases_its_blocked_clients(start_cluster):
 
 
 def test_a_wait_begins_before_later_commands(start_node):
-    """Even while the only worker is busy."""
+    """This holds even while the only worker is busy."""
     node = start_node({"runtime.storage-threads-max": 1})
     client = node.client()
     sleeper = node.client()
@@ -356,7 +356,7 @@ def test_clients_block_on_any_node_and_through_a_failover(cluster):
 
 
 @pytest.mark.slow
-def test_no_job_is_given_twice(cluster):
+def test_no_job_is_delivered_twice(cluster):
     """Workers pop what producers push, while each node is killed in turn."""
     jobs, popped, in_doubt = 3000, [], []
     done = threading.Event()

@@ -1,4 +1,4 @@
-"""Tests of keys whose time comes while nobody writes: reads see it exactly, through the log."""
+"""Keys expire while nobody writes. Reads see the exact expiry time, and delete the keys through the log."""
 import time
 
 import pytest
@@ -23,9 +23,9 @@ def past(deadline):
 
 
 def make(client, lifetime_ms, *keys):
-    """Sets keys with a time to live; returns the wall-clock second at which all of them are past it.
+    """Sets keys with a time to live, and returns the wall-clock second at which all of them have expired.
 
-    At one moment: who asked for the times afterwards could come too late, and his asking would delete them.
+    It reads the times together with the writes, because a later read might come too late and delete the keys.
     """
     sets = [("SET", key, "v", "PX", lifetime_ms) for key in keys]
     asks = [("PEXPIRETIME", key) for key in keys]
@@ -126,7 +126,7 @@ def test_pause_cron_stops_active_expiry(node):
     client = node.client()
     assert client.command("DEBUG", "PAUSE-CRON", "1") == "OK"
     past(make(client, 20, "k"))
-    time.sleep(0.5)  # five rounds of the work that would delete it
+    time.sleep(0.5)  # Five rounds of active expiry.
     assert client.command("DBSIZE") == 1
     assert client.command("DEBUG", "PAUSE-CRON", "0") == "OK"
     wait_until("the key is deleted", lambda: client.command("DBSIZE") == 0)
@@ -140,7 +140,7 @@ def test_nothing_is_deleted_while_clients_are_paused(node):
     assert client.command("DEBUG", "SET-ACTIVE-EXPIRE", "1") == "OK"
     past(deadline)
     assert client.command("MGET", "a", "b") == [None, None], "their time counts all the same"
-    time.sleep(0.3)  # three rounds of the work that would delete them
+    time.sleep(0.3)  # Three rounds of active expiry.
     assert client.command("DBSIZE") == 3
     assert info(client, "stats")["expired_keys"] == "0"
     assert client.command("CLIENT", "UNPAUSE") == "OK"
@@ -150,7 +150,7 @@ def test_nothing_is_deleted_while_clients_are_paused(node):
 
 
 def test_keys_do_not_expire_while_the_log_fails(start_node):
-    """Reads go on; what no client saw expired lives on until the log sees its time come."""
+    """Reads continue. A key that no client saw expire stays alive until the log reaches its expiry time."""
     node = start_node({"raft.fsync": "always", **FAULTS, **REPORT_UNKNOWN})
     with node.client() as client:
         assert client.command("DEBUG", "SET-ACTIVE-EXPIRE", "0") == "OK"

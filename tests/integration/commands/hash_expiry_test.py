@@ -5,7 +5,7 @@ from testing.cluster import wait_equal
 from testing.resp import Client, info, ok
 from testing.wait import wait_until
 
-FAR = 4102444800000  # This is in the year 2100.
+FAR = 4102444800000  # In the year 2100.
 
 
 def run(client, lines):

@@ -69,7 +69,7 @@ def listener(server):
 
 
 def events_of(client, heard, command):
-    """What one command raises: the last two parts of each message. A transaction raises all at its EXEC."""
+    """Returns the channel and text of each event that one command raises. A transaction raises all at EXEC."""
     if client.command(*command) == "QUEUED" or command == [b"MULTI"]:
         return []
     client.command("PUBLISH", "end", "x")
@@ -117,7 +117,7 @@ def test_an_expired_key_raises_one_event(start_node):
     client.command("DEBUG", "SET-ACTIVE-EXPIRE", 0)
     client.command("SET", "k", "v", "PX", 1)
     time.sleep(0.01)
-    client.command("SET", "k", "v")  # nobody has seen it end before
+    client.command("SET", "k", "v")  # No read has seen it expire yet.
     assert expired() == [b"k"]
 
 

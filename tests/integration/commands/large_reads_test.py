@@ -1,7 +1,7 @@
-"""Tests of reads of much (KEYS, HGETALL, a large GET): writes go on beside them, and each answers one moment.
+"""Large reads (KEYS, HGETALL, a large GET) return a consistent snapshot, and do not block writes.
 
-DEBUG PAUSE-READS stops such a read where it would go on in steps; it goes on when the test says so, never by the
-clock: whatever is answered before was answered while the read was under way.
+DEBUG PAUSE-READS stops such a read between two steps, until the test resumes it. So any reply that arrives earlier was
+sent while the read was running.
 """
 import threading
 
@@ -26,7 +26,7 @@ def fill(client):
 
 
 def test_writes_proceed_during_large_reads(start_node):
-    """All kinds of writes are answered while the reads wait; the reads answer what was there before."""
+    """Writes of all kinds complete while the reads are paused, and the reads return the earlier data."""
     node = start_node(FIXED_POOLS)
     control = node.client()
     writer = node.client()
@@ -59,7 +59,7 @@ def test_writes_proceed_during_large_reads(start_node):
 
 
 def test_a_large_read_keeps_its_place_in_the_pipeline(start_node):
-    """Behind and before writes of its own pipeline, with small replies around it."""
+    """The read has writes and small replies before and after it in its pipeline."""
     node = start_node(FIXED_POOLS)
     client = node.client()
     fill(client)
@@ -74,14 +74,14 @@ def test_a_large_read_keeps_its_place_in_the_pipeline(start_node):
         fields = got.pop(7)
         assert pairs(fields) == {b"f%d" % f: b"old" for f in range(FIELDS)}
         assert got == [len(LARGE), first, n, b"%d" % n, len(LARGE), [b"%d" % n, second, None], second, n + 1]
-        # A reply that is not wanted leaves nothing behind.
+        # A skipped reply leaves no state behind.
         client.send(b"".join(encode(*c) for c in [("INCR", "m"), ("CLIENT", "REPLY", "SKIP"), ("GET", "large"),
                                                   ("GET", "m")]))
         assert [client.read(), client.read()] == [turn + 1, b"%d" % (turn + 1)]
 
 
 def test_long_reads_give_way_to_higher_levels(start_node):
-    """All workers are within long reads of Low clients: what others ask of a worker is answered meanwhile."""
+    """All workers run long reads of Low clients, and still serve the requests of other clients."""
     pools = {**FIXED_POOLS, "runtime.storage-threads-min": 2, "runtime.storage-threads-max": 2}
     node = start_node(pools)
     control = node.client()
@@ -93,7 +93,7 @@ def test_long_reads_give_way_to_higher_levels(start_node):
     for reader in readers:
         assert reader.command("CLIENT", "PRIORITY", "low") == "OK"
         reader.send(encode("KEYS", "*"))
-    # A worker runs it: within one of the reads, once both have begun.
+    # Once both reads have begun, a worker must run the next commands in the middle of one of them.
     wait_until("both workers read", lambda: control.command("DEBUG", "PAUSED-READS") == 2)
     for turn in range(20):
         assert high.command("SCAN", 0, "COUNT", 1)[0] != b"0"
@@ -109,7 +109,7 @@ def test_long_reads_give_way_to_higher_levels(start_node):
 
 @pytest.mark.slow
 def test_a_large_read_sees_a_consistent_state(start_node):
-    """A writer keeps exactly one of each two keys, and some fields of a hash equal; reads see nothing else."""
+    """A writer keeps exactly one key of each pair, and some fields of a hash equal. Every read must see that."""
     stop = threading.Event()
 
     def write(node):

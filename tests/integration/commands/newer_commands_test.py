@@ -1,4 +1,4 @@
-"""What the reference server lacks or does otherwise. The expected replies are those of Valkey 9.1 or Redis 8.8."""
+"""Commands that the reference server lacks or answers differently. The replies are from Valkey 9.1 or Redis 8.8."""
 import shlex
 
 import pytest

@@ -123,7 +123,7 @@ def test_a_receipt_answers_only_its_own_request(node, client):
     assert client.command("GET", "n") == b"5"
 
 
-def test_what_cannot_be_exact_is_refused(client):
+def test_commands_that_cannot_run_exactly_once_are_refused(client):
     for text, *call in [
         ("1 to 86400 seconds", "ONCE", "r", 0, "INCR", "n"), ("1 to 86400 seconds", "ONCE", "r", 86401, "INCR", "n"),
         ("for 'once'", *once("r")), ("for 'incr'", *once("r", "INCR")), ("unknown command", *once("r", "nosuch")),

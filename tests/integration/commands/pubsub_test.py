@@ -1,4 +1,4 @@
-"""Channels: what subscribers get and in which order, on one node and on three, and who is closed."""
+"""Channels: which messages subscribers get and in which order, on one node and on three, and when they are closed."""
 import random
 import re
 import threading
@@ -33,7 +33,7 @@ def test_subscriptions_work_in_resp2_and_resp3(node, client):
     got = new.read()
     assert got == message("a", "x") and isinstance(got, Push)
     assert by_pattern.read() == [b"pmessage", b"[ab]*", b"a", b"x"]
-    # A RESP2 client with subscriptions may do little, a RESP3 client everything.
+    # A subscribed RESP2 client may run only a few commands, and a RESP3 client all of them.
     refused = old.command("GET", "k")
     assert isinstance(refused, RespError) and "allowed in this context" in refused, refused
     assert old.command("PING", "x") == [b"pong", b"x"]
@@ -43,22 +43,23 @@ def test_subscriptions_work_in_resp2_and_resp3(node, client):
     assert client.command("PUBSUB", "NUMPAT") == 1
     listed = client.command("CLIENT", "LIST", "TYPE", "pubsub").decode()
     assert listed.count("flags=P") == 3 and "sub=2 psub=0" in listed and "psub=1" in listed, listed
-    # Nothing of a channel follows the reply that ends its subscription.
+    # No message of a channel follows the reply that ends its subscription.
     assert old.command("UNSUBSCRIBE", "a") == [b"unsubscribe", b"a", 1]
     assert old.command("RESET") == "RESET"
     assert old.command("GET", "k") == b"v"
-    assert client.command("PUBLISH", "b", "x") == 1  # the pattern's
+    assert client.command("PUBLISH", "b", "x") == 1  # Only the pattern matches.
     for each in (old, new, by_pattern):
         each.close()
     wait_until("nobody listens", lambda: client.command("PUBSUB", "CHANNELS") == [])
 
 
 def test_a_message_follows_the_writes_before_it(start_node):
-    """A subscriber that is told of a write finds it; a transaction publishes; replies keep their order."""
+    """A subscriber sees the write that a message announces, also from a transaction, and replies keep their order."""
     faults = {"raft.fsync": "always", **FAULTS}
     node = start_node(faults)
     client = node.client()
-    client.command("FAULT.INJECT", "slow-disk", 20)  # else a write is applied before anybody can look
+    # Otherwise a write would be applied before the subscriber could read.
+    client.command("FAULT.INJECT", "slow-disk", 20)
     listener, reader = subscriber(node, "c"), node.client()
     for i in range(50):
         client.send(b"".join(encode(*c) for c in [("SET", "k", i), ("PUBLISH", "c", i), ("GET", "k")]))
@@ -71,7 +72,7 @@ def test_a_message_follows_the_writes_before_it(start_node):
     replies = client.pipeline([("MULTI",), ("SUBSCRIBE", "d"), ("SSUBSCRIBE", "d"), ("EXEC",)])
     assert replies[-1][0] == [b"subscribe", b"d", 1] and isinstance(replies[-1][1], RespError), replies
     client.command("RESET")
-    # A client that subscribes with replies off still hears.
+    # A client that subscribes with replies off still gets messages.
     silent = node.client()
     silent.send(encode("CLIENT", "REPLY", "OFF") + encode("SUBSCRIBE", "c"))
     assert silent.read() == [b"subscribe", b"c", 1]
@@ -80,7 +81,7 @@ def test_a_message_follows_the_writes_before_it(start_node):
 
 
 def test_publishers_keep_their_order(node):
-    """Many publishers and subscribers at once, which come and go: each hears each publisher in order."""
+    """While many publishers and subscribers come and go, each subscriber gets each publisher's messages in order."""
     publishers, count = 6, 3000
     listeners = [subscriber(node, "c", resp=2 + i % 2, timeout=60) for i in range(6)]
     done = threading.Event()
@@ -156,13 +157,13 @@ def test_messages_reach_subscribers_on_all_nodes(cluster):
         clients[i // 100 % 3].pipeline([("PUBLISH", "c", j) for j in range(i, i + 100)])
         for listener in listeners[:3]:
             assert [int(listener.read()[2]) for _ in range(100)] == list(range(i, i + 100))
-    # What a client has subscribed to on one node, others reach at once from any other.
+    # A publisher on any node reaches a new subscriber of another node at once.
     for i in range(100):
         late = subscriber(servers[i % 3], f"new{i}")
         clients[(i + 1) % 3].command("PUBLISH", f"new{i}", "x")
         assert late.read() == message(f"new{i}", "x")
         late.close()
-    # A node that ends is not counted any more, and is again once it has subscribers.
+    # A stopped node no longer counts, until it returns and has subscribers again.
     lost = cluster.followers()[0]
     at = servers.index(lost)
     rest = [c for i, c in enumerate(clients) if i != at]

@@ -1,5 +1,4 @@
-"""Scripts and functions: alike on all nodes, after restarts and from snapshots; and none that never ends costs a
-node its place."""
+"""Scripts and functions are equal on all nodes, also after restarts and snapshots, and cause no failover."""
 import hashlib
 import threading
 
@@ -11,7 +10,7 @@ from testing.resp import RespError, encode, error_of, ok
 from testing.wait import wait_until
 
 LIMITER = "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end return n"
-# What could differ between nodes: time, random numbers, the order of tables, texts of tables.
+# Results that could differ between nodes: time, random numbers, the order of tables, and their names as text.
 ODD = """
 local t = {}
 for i = 1, 50 do t[{}] = i t['f' .. i] = i end
@@ -152,7 +151,7 @@ def test_scripts_have_the_same_effect_on_all_nodes(cluster):
 
 @pytest.mark.slow
 def test_an_endless_script_ends(cluster):
-    """On every node, while the leader keeps its term and others are answered."""
+    """The script ends on every node, while the leader keeps its term and other clients are served."""
     leader = cluster.leader()
     leader.command("CONFIG", "SET", "busy-reply-threshold", 200)
     term = [line for line in leader.command("INFO", "raft").splitlines() if b"term" in line]

@@ -1,4 +1,4 @@
-"""CLIENT TRACKING: a client that keeps what it has read is told of every change, on any node."""
+"""CLIENT TRACKING: a client that caches its reads is told of every change, on any node."""
 import random
 import threading
 import time
@@ -29,7 +29,7 @@ def test_a_key_that_was_read_is_invalidated_once(node):
     assert client.pipeline([("GET", "a"), ("HGETALL", "h"), ("GET", "none")])[0] == b"1"
     other.pipeline([("SET", "b", 2), ("SET", "a", 2), ("SET", "a", 3), ("HDEL", "h", "f"), ("SET", "none", 1)])
     assert [invalidated(client) for _ in range(3)] == [[b"a"], [b"h"], [b"none"]], "each once"
-    # Its own change comes behind the reply.
+    # The invalidation for its own change follows the reply.
     assert client.command("GET", "a") == b"3"
     assert client.command("INCR", "a") == 4
     assert invalidated(client) == [b"a"]
@@ -110,7 +110,7 @@ def test_the_table_is_limited(start_node):
     told = sum(isinstance(client.read(), Push) for _ in range(190))
     assert told == 90, told
     assert b"tracking_total_keys:10\r\n" in other.command("INFO", "stats")
-    # A lower limit counts at once, not only when the server next tidies up.
+    # A lower limit takes effect at once, not at the next cron run.
     assert other.command("DEBUG", "PAUSE-CRON", 1) == "OK"
     other.command("CONFIG", "SET", "tracking-table-max-keys", 4)
     assert b"tracking_total_keys:4\r\n" in other.command("INFO", "stats")
@@ -119,7 +119,7 @@ def test_the_table_is_limited(start_node):
 
 @pytest.mark.slow
 def test_caches_stay_right_on_all_nodes(cluster):
-    """Each client keeps what it has read until it is told otherwise. At the end all caches are right."""
+    """Each client caches its reads until they are invalidated. In the end, all caches are correct."""
     keys = [f"k{i}" for i in range(20)]
     stop = threading.Event()
     caches = []

@@ -9,7 +9,7 @@ from testing.wait import join_all, wait_until
 
 
 def write_unsynced(client, *wait):
-    """A write that no sync has covered yet: sometimes one comes just behind it."""
+    """Writes until a write is not synced yet. Sometimes a sync follows a write immediately."""
     wait_until("a write is not synced at once", lambda: client.pipeline(
         [("INCR", "n"), ("WAITAOF", *wait)])[1] == [0, 0], 30)
 
@@ -23,7 +23,7 @@ def test_waitaof_returns_after_the_next_sync(mode, start_node):
         write_unsynced(client, 0, 0, 0)
         assert client.command("WAITAOF", 1, 0, 0) == [1, 0], f"WAITAOF with raft.fsync {mode}"
         assert int(info(client, "raft")["raft_log_syncs"]) > before, "it did not wait for a sync"
-    write_unsynced(client, 1, 0, 1)  # its time is up
+    write_unsynced(client, 1, 0, 1)  # It times out.
     write_unsynced(client, 0, 0, 0)
     number = client.command("CLIENT", "ID")
     client.send(encode("INCR", "n") + encode("WAITAOF", 1, 1, 0))

@@ -1,4 +1,4 @@
-"""Whether EXEC runs after what a watched key went through: as redis-server answers the same script.
+"""After each sequence of steps on a watched key, EXEC runs or aborts as it does in redis-server.
 
 Each script runs against a lone server, and against a cluster of three whose watching client is connected to
 the leader and the other one to a follower, or the reverse; each time with an EXEC that writes and with one
@@ -18,7 +18,7 @@ from testing.resp import RespError, info, ok
 #   many 3          sets MANY keys in database 3
 #   restore o k     RESTORE under k of what DUMP answers for o
 #   outlive 300     waits until keys that were given so many milliseconds are past their time
-MANY = 5000  # more than a flush looks at one by one
+MANY = 5000  # More keys than a flush checks one by one.
 SCRIPTS = """
 watch k
 watch k; set o 1
@@ -139,7 +139,7 @@ def take(words, watcher, other):
 
 
 def exec_runs(script, transaction, watcher, other):
-    """Whether EXEC ran behind the script's steps."""
+    """Returns true if EXEC ran after the script's steps."""
     while True:
         for client in (watcher, other):
             ok(client.command("SELECT", 0))
@@ -147,7 +147,7 @@ def exec_runs(script, transaction, watcher, other):
         late = False
         for step in script.split("; "):
             take(shlex.split(step), watcher, other)
-            # A key that is to expire behind its WATCH must live until then: the machine may be slow.
+            # A key that should expire after its WATCH must live until then, even on a slow machine.
             late = late or (step == "watch k" and "px 300" in script and other.command("EXISTS", "k") == 0)
         ok(watcher.command("MULTI"))
         assert watcher.command(*transaction) == "QUEUED"

@@ -1,5 +1,6 @@
-"""A backup taken under write load is one moment of the data, holds all that was acknowledged before
-it, and becomes a server of its own; what is no backup, or no empty directory, is refused.
+"""A backup taken under load is a consistent snapshot with all acknowledged writes, and restores as a new server.
+
+A restore refuses a file that is not a backup, and a directory that is not empty.
 """
 import pathlib
 import threading
@@ -59,7 +60,7 @@ def backup(server, path):
 
 
 def check_moment(client, at_least):
-    """Each writer's keys are those up to its count, and none behind it."""
+    """Checks that each writer has exactly the keys up to its count."""
     keys = 0
     for writer in range(WRITERS):
         count = int(client.command("GET", f"count:{writer}") or 0)
@@ -88,7 +89,7 @@ def test_a_backup_under_load_is_consistent_and_restores(start_node, tmp_path, ar
             assert file == folder / "monday", file
             wait_until("writes go on", lambda: min(
                 a - b for a, b in zip(load.acknowledged, before)) > 50, 60)
-        # Quiet now: the next backup holds exactly what the server holds.
+        # The load has ended, so the next backup must equal the server's data.
         second = backup(node, "tuesday")
         with node.client() as client:
             digest = client.command("DEBUG", "DIGEST")
@@ -97,7 +98,7 @@ def test_a_backup_under_load_is_consistent_and_restores(start_node, tmp_path, ar
             (folder / "link").symlink_to(tmp_path / "elsewhere")
             refused = client.command("RAFT.BACKUP", "link")
             assert isinstance(refused, RespError) and "exists" in str(refused), refused
-            # No client chooses the place, or writes over a file of the server's.
+            # A client can neither choose the folder nor overwrite one of the server's files.
             for name in ("../outside", tmp_path / "outside", "a/b", ".hidden", "..", "", "x\0y", "x" * 201):
                 refused = client.command("RAFT.BACKUP", name)
                 assert isinstance(refused, RespError) and "plain file name" in str(refused), (name, refused)
@@ -116,7 +117,7 @@ def test_a_backup_under_load_is_consistent_and_restores(start_node, tmp_path, ar
     with node.client() as client:
         assert client.command("DEBUG", "DIGEST") == digest
         assert client.command("SET", "written", "afterwards") == "OK"
-    # Once more with the option would be a restore over data.
+    # A second start with the option would restore over existing data.
     node.stop()
     assert "empty data directory" in node.refused_start()
     del node.args["restore-from"]

@@ -21,7 +21,7 @@ def cluster(start_cluster):
 
 
 def crash_machine(node, boot_id):
-    """Its file layer keeps what is not synced in memory: a kill takes that along."""
+    """The node's file layer keeps unsynced data in memory, so a kill loses them."""
     node.kill()
     node.args["fault.boot-id"] = boot_id
     node.start(wait=False)
@@ -33,7 +33,7 @@ def part(node):
 
 @pytest.mark.slow
 def test_a_killed_process_is_trusted(start_cluster):
-    """raft.fsync everysec: what a process has written outlives it."""
+    """With raft.fsync everysec, the writes of a killed process survive in the page cache."""
     cluster = start_cluster({**LAX, "fault.file-layer": "no"})
     follower = cluster.followers()[0]
     for i in range(50):
@@ -70,7 +70,7 @@ def test_a_crashed_machine_votes_only_after_catching_up(cluster):
                lambda: TOLD in first.log_tail(100), 20)
     assert first.ask("SET", "x", "y").startswith("LOADING")
     assert not second.leads(), "a candidate without the acknowledged writes could win as well"
-    # It does not forget that by a restart of its process.
+    # A restart of the process does not clear that state.
     first.kill()
     first.start(wait=False)
     wait_until("the node still reports that its log may be truncated", lambda: part(first) == "log_maybe_truncated")
@@ -82,7 +82,7 @@ def test_a_crashed_machine_votes_only_after_catching_up(cluster):
 
 @pytest.mark.slow
 def test_an_operator_must_recover_when_all_machines_crash(cluster):
-    """A majority may have lost writes: an operator decides."""
+    """A majority may have lost writes, so an operator must decide."""
     leader = cluster.leader()
     assert leader.ask("SET", "kept", "yes") == "OK"
     syncs = {n.id: n.status()["log_syncs"] for n in cluster.servers}
@@ -117,7 +117,7 @@ def test_a_node_with_writes_that_a_recovery_lost_is_barred(cluster, compacted):
     """Two machines lose acknowledged writes and are recovered. The third keeps them until it is replaced."""
     keeper, *others = cluster.servers
     keeper.stop()
-    keeper.args["fault.file-layer"] = "no"  # what the process has written outlives it
+    keeper.args["fault.file-layer"] = "no"  # The process's writes survive in the page cache.
     keeper.start(wait=False)
     cluster.wait_serving()
     for node in others:

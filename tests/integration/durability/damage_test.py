@@ -1,9 +1,7 @@
-"""Flips bits in the files of a data directory: all that was acknowledged is served, or the node
-refuses with a message that names a file. Never is something else served in silence.
+"""Flips bits in the files of a data directory. The node serves all acknowledged writes, or refuses and names the file.
 
-The one case that no checksum can tell from a crash is damage in the last record of the newest log: it
-looks like a torn write and is cut off (docs/formats.md). So the last writes of the test are markers
-that may be lost together with what lies behind the damage, but only as a suffix.
+No checksum can distinguish damage in the last record of the newest log from a crash: it looks like a torn write, and is
+cut off (docs/formats.md). So the test ends with marker writes, of which a suffix may be lost.
 """
 import itertools
 import re
@@ -25,7 +23,7 @@ def value_of(i):
 
 
 def fill(server):
-    """KEYS keys under a checkpoint, then as many in the log behind it, then the markers."""
+    """Writes KEYS keys into a checkpoint, as many into the log after it, and then the markers."""
     with server.client() as client:
         for part in range(2):
             for start in range(0, KEYS, 500):
@@ -41,7 +39,7 @@ def fill(server):
 
 
 def victims(folder):
-    """The files that hold data (not the engines' logs for people, locks or option dumps)."""
+    """Returns the files that hold data, without the engines' text logs, locks and option dumps."""
     skip = re.compile(r"(LOG|LOCK|IDENTITY|OPTIONS|kiwi\.)")
     files = [p for p in sorted(folder.rglob("*")) if p.is_file() and not skip.match(p.name)]
     return [p for p in files if p.stat().st_size > 0]

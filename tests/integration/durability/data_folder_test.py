@@ -1,4 +1,4 @@
-"""Data that are missing, replaced or somebody else's are never taken for a first start."""
+"""A node never mistakes missing, replaced or foreign data for a first start."""
 import shutil
 
 import pytest
@@ -15,7 +15,7 @@ KEYS = 1000
 
 
 def fill(server):
-    """KEYS keys that no checkpoint holds, and one that the last checkpoint does."""
+    """Writes one key into the last checkpoint, and KEYS keys after it."""
     with server.client() as client:
         assert client.command("SET", "saved", "yes") == "OK"
         assert client.command("SAVE") == "OK"
@@ -48,7 +48,7 @@ def test_a_node_without_its_log_folder_is_behind(tmp_path):
     assert f"was last in {log}" in behind(server)
     server.stop()
 
-    server.args["raft.log-dir"] = away  # it may move
+    server.args["raft.log-dir"] = away  # The folder may move.
     assert keys(server.start()) == KEYS + 1
     server.kill()
 
@@ -78,7 +78,7 @@ def test_a_log_of_another_data_folder_is_refused(tmp_path):
 @pytest.mark.parametrize("old, others", [("segments", ("leveldb", "memory")), ("rocksdb", ("segments", "leveldb")),
                                          ("leveldb", ("rocksdb",))])
 def test_a_changed_engine_is_refused(old, others):
-    """It is refused by name before anything is opened, and the old one goes on."""
+    """The node names the engine and refuses before it opens anything. The old engine still works."""
     server = Server({"storage.backend": old})
     fill(server.start())
     server.stop()
@@ -98,7 +98,7 @@ def test_the_folder_of_another_node_is_refused():
 
 
 def test_writes_fail_while_a_folder_is_missing(tmp_path):
-    """Writes, SAVE and /health fail until it is back; reads go on."""
+    """Writes, SAVE and /health fail until the folder is back. Reads continue."""
     port = free_port()
     log = tmp_path / "log"
     server = Server({"raft.log-dir": log, "metrics.port": port, **REPORT_UNKNOWN})
@@ -110,13 +110,13 @@ def test_writes_fail_while_a_folder_is_missing(tmp_path):
             def refused(*command):
                 reply = client.command(*command)
                 return isinstance(reply, RespError) and reply
-            # One that is under way meanwhile has an unknown outcome.
+            # A write that is in flight meanwhile has an unknown outcome.
             wait_until("writes are refused", lambda: str(refused("SET", "late", "1")).startswith("MISCONF"))
             assert refused("SAVE"), "SAVE"
             status, reason = get(port, "/health")
             assert status == 503 and str(lost) in reason, (status, reason)
             assert client.command("GET", "saved") == b"yes"
-            lost.mkdir()  # a new one is not the old one
+            lost.mkdir()  # A new folder does not count as the old one.
             assert refused("SAVE") and refused("SET", "late", "1")
             lost.rmdir()
             away.rename(lost)

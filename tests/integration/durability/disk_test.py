@@ -1,7 +1,7 @@
-"""A full disk and a failing fsync under load: nothing that was acknowledged is lost, nothing that was
-refused appears, reads go on, the error is clear, and service returns when the disk does.
+"""A full disk and a failing fsync under load, injected through the server's file layer.
 
-Over the server's own file layer, which is told what to do wrong while clients write (load.py judges).
+No acknowledged write is lost, and no refused write appears (load.py checks both). Reads continue, the error is clear,
+and writes resume when the disk recovers.
 """
 import random
 import re
@@ -27,7 +27,7 @@ def writers(node, seed):
 
 
 def refusal(node):
-    """The definite error; a write that is in flight when the fault comes may end as UNKNOWN before."""
+    """Returns the definite error. A write that is in flight when the fault begins may get UNKNOWN first."""
     text = write_state(node)
     assert text == "OK" or re.search(REFUSED, text), text
     return text if text.startswith("MISCONF") else ""
@@ -81,7 +81,7 @@ def test_a_disk_fault_refuses_writes_and_loses_none(node, writers, begin, end):
 
 @pytest.mark.slow
 def test_a_single_failed_sync_loses_no_write(node, writers):
-    """A single failure heals by itself; what it covered must not be acknowledged."""
+    """The node recovers from a single failure by itself, and does not acknowledge the writes of the failed sync."""
     for writer in writers:
         writer.tolerate = REFUSED
         writer.start()

@@ -1,7 +1,7 @@
-"""Tests of disks that are really full: on one node, under a follower, under the leader, under a snapshot.
+"""Fills real disks: of a single node, a follower, the leader, and the receiver of a snapshot.
 
-disk_test.py makes the server's own file layer refuse; here the kernel does. Writes are refused or go
-elsewhere, nothing acknowledged is lost, and when space is given back all goes on by itself.
+In disk_test.py the server's file layer refuses writes; here the kernel does. Writes are refused or go to another node,
+and no acknowledged write is lost. Once there is space again, the node recovers by itself.
 """
 import random
 import re
@@ -37,7 +37,7 @@ def cluster(request):
 
 
 def lead(cluster, node, wanted):
-    """The node leads, or another one does."""
+    """Makes this node the leader, or else a follower."""
     def moved():
         leader = cluster.agreed_leader()
         if leader is None:
@@ -59,7 +59,7 @@ def writers_at(*nodes):
 
 
 def goes_on(writers, count=300):
-    """Writes that are taken, behind those that are refused."""
+    """Waits until writes are accepted again after being refused."""
     def taken():
         return [w.acked - len(w.skipped) for w in writers]
     before = taken()
@@ -76,19 +76,21 @@ def judge(writers, node):
 
 
 def value(number):
-    """Twelve kilobytes that no compression makes smaller."""
+    """Returns twelve kilobytes that do not compress."""
     return random.Random(number).randbytes(12000)
 
 
 def write_state(node):
-    """Fills what the log has reserved within a few dozen calls: on a busy machine, small writes take long for that."""
+    """Fills the log's reserved space in a few dozen calls. Small writes would take too long on a busy machine."""
     return str(node.ask("SET", "probe", random.randbytes(200_000)))
 
 
 @pytest.mark.slow
 def test_checkpoints_resume_when_space_returns(tmp_path):
-    """The disk of the states is full, the log's is not: the log runs full, as no checkpoint lets it shrink.
-    Writes are refused then; with space, nobody has to say a word for all to go on."""
+    """Checkpoints fail on their full disk, so the log on another disk reaches its limit and writes are refused.
+
+    Once there is space, the node recovers without an operator.
+    """
     options = {"raft.log-dir": tmp_path / "log", "raft.snapshot-bytes": "1mb", "raft.log-max-bytes": "8mb",
                "raft.log-write-buffer-bytes": "1mb"}
     server = lone_node(options)
@@ -115,7 +117,7 @@ def test_checkpoints_resume_when_space_returns(tmp_path):
 
 
 def test_a_full_standalone_node_refuses_writes_and_recovers():
-    """State and log on one disk: refused while it is full, and nothing is lost of what was not."""
+    """State and log share one disk. Writes are refused while it is full, and no accepted write is lost."""
     server = lone_node({**OPTIONS, "raft.snapshot-bytes": "1mb"})
 
     def write_state():
@@ -236,7 +238,7 @@ def test_leveldb_frees_a_disk_on_which_its_compactions_fail():
 
 @pytest.mark.slow
 def test_a_full_follower_refuses_writes_and_catches_up(cluster):
-    """It refuses its own clients' writes, the others go on; afterwards it catches up."""
+    """The follower refuses its own clients' writes while the other nodes continue. Afterwards it catches up."""
     node = cluster.nodes[3]
     leader = lead(cluster, node, False)
     writers = writers_at(leader, node)
@@ -256,7 +258,7 @@ def test_a_full_follower_refuses_writes_and_catches_up(cluster):
 
 @pytest.mark.slow
 def test_a_full_leader_hands_over(cluster):
-    """It hands over to a node whose disk is well, and comes back as a follower."""
+    """The leader hands over to a node with a healthy disk, and returns as a follower."""
     node = cluster.nodes[3]
     lead(cluster, node, True)
     others = [n for n in cluster.servers if n is not node]
@@ -316,7 +318,7 @@ def test_a_node_killed_on_a_full_disk_loses_nothing(cluster):
 
 @pytest.mark.slow
 def test_a_snapshot_is_retried_until_it_fits(cluster):
-    """It is tried again and again, leaves nothing behind each time, and goes through once there is room."""
+    """Each failed attempt leaves no files, and the transfer succeeds once there is room."""
     node = cluster.nodes[3]
     leader = lead(cluster, node, False)
     node.kill()
@@ -331,7 +333,7 @@ def test_a_snapshot_is_retried_until_it_fits(cluster):
         return node.log_tail(10000).count("cannot receive a snapshot")
     wait_until("it does not fit", lambda: refusals() >= 2, 40, 0.05)
 
-    def nothing_fits():  # once the stage under way is gone, not even its beginning
+    def nothing_fits():  # Once the running stage has ended, not even the start of the next one fits.
         node.disk.fill()
         return leader.log_tail(10000).count("bytes=0 error=") >= 2
     wait_until("it is refused at once", nothing_fits, 60, 0.05)

@@ -1,4 +1,4 @@
-"""What a golden data directory holds: the commands that make it, and what must be read from it.
+"""The commands that fill a golden data directory, and the reads that verify it.
 
 A golden directory is written once by a released build and committed under tests/golden/<version>/;
 every later build must open it and find the same (golden_test.py). Add to these lists in a new version
@@ -47,7 +47,7 @@ def before_checkpoint():
 
 
 def behind_checkpoint():
-    """These stay in the log when the directory is made by a kill."""
+    """Yields the commands that are only in the log if the server is killed."""
     yield ("APPEND", "string:embedded", " and longer")
     yield ("INCRBY", "string:int", 5)
     yield ("DEL", "many:7", "many:8")
@@ -85,7 +85,7 @@ def digest_of(reply):
 
 
 def observe(client):
-    """What a client sees of the data: small enough to commit, enough to notice any change."""
+    """Returns a client's view of the data, which is small enough to commit but shows any change."""
     seen = {"digest": digest_of(client.command("DEBUG", "DIGEST"))}
     for db in (0, 3):
         client.command("SELECT", db)

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Writes tests/golden/<version>/<engine>-<ending>/: once for each released version and log engine.
 
-`clean` was ended by SIGTERM, `killed` by kill -9 with writes behind the last checkpoint.
+`clean` was ended by SIGTERM, `killed` by kill -9 with writes after the last checkpoint.
 Run it with PYTHONPATH=tests.
 """
 import argparse
@@ -39,7 +39,7 @@ def make(args, engine, ending):
             send(client, golden_data.behind_checkpoint())
             seen = golden_data.observe(client)
         server.stop() if ending == "clean" else server.kill()
-        # Logs for people and dumps of options are no part of the format.
+        # Text logs and option dumps are not part of the format.
         shutil.copytree(server.folder, target / "data", ignore=shutil.ignore_patterns(
             "LOG", "LOG.old*", "OPTIONS-*", "LOCK", "kiwi.lock"))
         (target / "expected.json").write_text(json.dumps(seen, indent=1) + "\n")

@@ -1,4 +1,4 @@
-"""Every data directory that an earlier version wrote opens, holds the same, and can be written on."""
+"""Every data directory of an earlier version opens, has the same data, and accepts writes."""
 import json
 import shutil
 

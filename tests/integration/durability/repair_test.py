@@ -18,7 +18,7 @@ from testing.wait import wait_until
 
 OPTIONS = {"raft.snapshot-bytes": "4mb", "raft.log-cache-bytes": "64kb"}  # Segments then have 1 MB.
 SCRUB = {"storage.scrub-interval-ms": 100, "storage.scrub-bytes-per-second": "1gb"}
-# These are the kinds of files, each with the options that make it exist.
+# The kinds of files, each with the options that make it exist.
 KINDS = {"newest segment": {}, "older segment": {}, "checkpoint": {}, "data-label": {}, "identity": {},
          "log-summary": {}, "run-mark": {"raft.fsync": "everysec"},
          "rocksdb write-ahead log": {"raft.log-engine": "rocksdb"}, "rocksdb manifest": {"raft.log-engine": "rocksdb"},

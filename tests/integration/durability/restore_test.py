@@ -89,7 +89,7 @@ def test_a_cluster_that_has_lost_all_disks_keeps_its_id(start_cluster, file):
     assert all(is_restored(server) and server.status()["cluster_id"] == cluster_id for server in cluster.servers)
 
 
-def test_a_node_that_has_founded_a_new_cluster_takes_the_old_one_s_backup(node, file):
+def test_a_node_that_founded_a_new_cluster_restores_a_backup_of_the_old(node, file):
     ok(node.command("ACL", "SETUSER", "app", "on"))
     back_up(node, file)
     wipe_all([node])
@@ -211,7 +211,7 @@ def test_a_node_without_a_checkpoint_gets_the_users_of_the_backup_only_as_a_last
 
 
 @pytest.mark.parametrize("trouble", ["an older disk", "a poison record", "damage after the restore"])
-def test_no_trouble_brings_a_deleted_user_back(start_node, file, tmp_path, trouble):
+def test_no_failure_brings_a_deleted_user_back(start_node, file, tmp_path, trouble):
     node = start_node({"fault.enabled": "yes", "fault.file-layer": "no", "fault.poison": "no"})
     ok(node.command("ACL", "SETUSER", "thief", "on", ">stolen", "+@all"))
     back_up(node, file)

@@ -235,7 +235,7 @@ def stream_steps(text):
     "XADD s 5 f v; XADD s 9 f v; XDEL s 9; XTRIM s MINID 6; XSETID s 1; XADD s 5 f v; XADD s 6 f v",
     "XADD s 5 f v; XADD s 9 f v; XDEL s 9; XTRIM s MINID 6; XSETID s 1; XADD s 2 f v",
 ], ids=["below a deleted entry", "at the start of an emptied leaf", "before an emptied leaf"])
-def test_xsetid_may_go_back_behind_deleted_entries(client, steps, leaf_entries):
+def test_xsetid_may_go_below_deleted_entries(client, steps, leaf_entries):
     ok(client.command("CONFIG", "SET", "stream-node-max-entries", leaf_entries))
     for step in stream_steps(steps):
         ok(client.command(*step))

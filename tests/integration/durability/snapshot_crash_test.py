@@ -5,13 +5,13 @@ Each round a follower is left behind the leader's log, gets a snapshot, and some
   chunks      the receiver, while chunks arrive
   staged      the receiver, between the last chunk and the log's batch (slow syncs make that long)
   installed   the receiver, once the snapshot took the place of its state
-  checkpoint  the receiver, within its first checkpoint behind that
+  checkpoint  the receiver, within its first checkpoint after that
   sender      the leader, while it streams
   both        both of them
   leadership  nobody, but the leadership goes elsewhere while it streams
 
 A receiver that died is started among paused nodes first: it has the old state or the new one, and no
-folder of another. Then all are one again: equal digests, every acknowledged write there.
+folder of another. Then all nodes must agree again: equal digests, every acknowledged write there.
 """
 import itertools
 import random
@@ -26,7 +26,7 @@ from testing.wait import join_all, wait_until
 
 MOMENTS = ("chunks", "staged", "installed", "checkpoint", "staged", "sender", "both", "leadership")
 KEYS, VALUE_BYTES = 500, 20_000
-BYTES_PER_SECOND = 16 << 20  # some 600 ms for all of them
+BYTES_PER_SECOND = 16 << 20  # About 600 ms in total.
 SLOW_SYNC_MS = 100
 REFUSED = r"^(UNKNOWN|LOADING|NOTLEADER)"
 
@@ -36,7 +36,7 @@ def states(node):
 
 
 def local_state(node):
-    """(applied index, digest) of the node as it is, whoever leads."""
+    """Returns the node's local (applied index, digest), without asking a leader."""
     with node.client(timeout=10) as client:
         assert client.command("CLIENT", "CONSISTENCY", "ANY") == "OK"
         return as_dict(client.command("RAFT.STATUS"))["applied_index"], str(client.command("DEBUG", "DIGEST"))
@@ -54,7 +54,7 @@ def equal_everywhere(cluster):
 
 
 class Lines:
-    """What a node's log says from here on."""
+    """Follows a node's log from its current end."""
 
     def __init__(self, node):
         self.path = node.log
@@ -87,7 +87,7 @@ class Rounds:
         if not quiet:
             self.begin_load(leader)
         lines = Lines(receiver)
-        # With the file layer a kill is a power cut, too; without it the windows are as they really are.
+        # With the file layer, a kill acts as a power cut. Without it, the timing is realistic.
         layer = moment in ("staged", "checkpoint") or self.chance.random() < 0.5
         receiver.args["fault.file-layer"] = "yes" if layer else "no"
         receiver.start(wait=False)
@@ -107,11 +107,11 @@ class Rounds:
             wait_until(f"one state on node {node.id}: {states(node)}", lambda n=node: len(states(n)) == 1)
 
     def leave_behind(self, leader, receiver):
-        """The receiver's state is a checkpoint, and the others' logs begin behind it."""
+        """Leaves the receiver with a checkpoint, and compacts the other nodes' logs beyond it."""
         equal_everywhere(self.cluster)
         wait_until("a checkpoint", lambda: receiver.ask("RAFT.SNAPSHOT") == "OK")
         old = equal_everywhere(self.cluster)
-        # Alone it may not know that what came behind this is committed.
+        # Without its peers, the receiver may not know that later entries are committed.
         checkpointed = receiver.status()["snapshot_index"]
         receiver.kill()
         with leader.client() as client:
@@ -161,7 +161,7 @@ class Rounds:
         return 0
 
     def check_alone(self, receiver, old, new):
-        """Nobody speaks with it: what it has is what the crash left."""
+        """Starts the receiver while its peers are paused, and checks the state that the crash has left."""
         others = [n for n in self.cluster.servers if n is not receiver]
         for node in others:
             node.pause()

@@ -13,9 +13,9 @@ from testing.cluster import join
 from testing.resp import as_dict, encode
 from testing.wait import wait_until
 
-# Real files: the layer of faults keeps what is not synced in memory.
-# Twice the default time without a leader: what once held up a heartbeat here did so for longer, a busy
-# machine rarely does.
+# Uses real files, because the fault layer keeps unsynced data in memory.
+# Twice the default election timeout. The stalls that this test guards against were longer than that, and a
+# busy machine rarely stalls for so long.
 OPTIONS = {"fault.enabled": "no", "fault.file-layer": "no", "raft.election-timeout-min-ms": 1000}
 
 
@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.exclusive]
 
 
 def room(megabytes):
-    """What may be held, in bytes: more with a sanitizer, which keeps what was freed."""
+    """Returns the memory limit in bytes. It is higher with a sanitizer, which retains freed memory."""
     sanitized = re.search(rb"__[at]san_init", paths.kiwi_server().read_bytes())
     return (megabytes << 20) * (4 if sanitized else 1)
 
@@ -48,13 +48,14 @@ class DeafClient:
 
 
 def test_writers_that_never_read_use_bounded_memory(start_cluster):
-    """They are stopped one by one. Neither the follower nor the leader holds what they would send, and other
-    clients of both go on."""
+    """Backpressure stops these clients. Neither the follower nor the leader buffers their requests, and both keep
+    serving other clients.
+    """
     cluster = start_cluster(OPTIONS)
     leader = cluster.leader()
     follower = cluster.followers()[0]
     value = random.Random(5).randbytes(100_000)
-    for number in range(50):  # what they write is there before
+    for number in range(50):  # Their keys exist beforehand.
         assert follower.ask("SET", f"deaf{number}", value) == "OK"
     for node in (leader, follower):
         node.forget_peak()
@@ -65,7 +66,7 @@ def test_writers_that_never_read_use_bounded_memory(start_cluster):
             others = 0
             quiet_since = time.monotonic()
             deadline = quiet_since + 60
-            # Until no more is taken of anybody.
+            # Waits until the server reads from none of them.
             while time.monotonic() - quiet_since < 1:
                 assert time.monotonic() < deadline, "writers that read nothing are served for ever"
                 _, writable, _ = select.select([], [c.sock for c in deaf], [], 0.05)
@@ -91,7 +92,7 @@ def test_writers_that_never_read_use_bounded_memory(start_cluster):
 
 
 def test_a_joiner_gets_a_large_value(start_cluster):
-    """300 MB in one key come in a snapshot: nobody is elected, and nobody holds the value twice."""
+    """A key of 300 MB arrives in a snapshot. There is no election, and no node holds the value twice."""
     size = 300 << 20
     cluster = start_cluster(OPTIONS | {"raft.snapshot-bytes-per-second": 0})
     leader = cluster.leader()

@@ -40,7 +40,7 @@ def test_lru_evicts_old_keys_first(start_node):
     loved = [f"k{i}" for i in range(0, 3000, 30)]
     for begin in range(0, KEYS, 500):
         fill(client, f"n{begin}:", 500)
-        if begin % 5000 == 0:  # access times have seconds
+        if begin % 5000 == 0:  # Access times have a resolution of one second.
             moment = client.command("TIME")[0]
             wait_until("the next second", lambda m=moment: client.command("TIME")[0] != m, pause=0.05)
         client.pipeline([("GET", key) for key in loved])

@@ -1,7 +1,7 @@
-"""Hostile clients of several kinds by turns, for as long as wanted, beside one quiet client.
+"""Runs several kinds of hostile clients in turn, beside one well-behaved client.
 
-After each kind the server's memory and descriptors are recorded, and how long the quiet client waited meanwhile.
-Round after round these must stay as they were: what grows is what somebody can use to stop the server.
+After each kind, the test records the server's memory and descriptors, and the quiet client's waiting time. These must
+stay flat over the rounds, because an attacker could use any growth to stop the server.
 """
 import os
 import random
@@ -18,10 +18,10 @@ from testing.server import Server
 from testing.wait import wait_until
 
 OPTIONS = {"maxmemory": "256mb", "client-output-buffer-limit": "normal 256mb 0 0"}
-ANSWER_SECONDS = 30  # within which the quiet client is answered, whatever happens
-ROUNDS_TO_WARM = 2  # memory that later rounds use again
+ANSWER_SECONDS = 30  # The quiet client must always get its reply within this time.
+ROUNDS_TO_WARM = 2  # These allocate memory that later rounds reuse.
 GROWTH_MAX = 64 << 20
-# They end the server or the session's dialogue, or change what is measured.
+# These commands stop the server, end the request-reply exchange, or change the measurements.
 LEFT_OUT = re.compile(r"^(shutdown|debug|monitor|config\|(set|rewrite|resetstat)|client\|(pause|kill|reply)|"
                       r"raft\..*|fault\..*|save|quit|.*subscribe)\b")
 EXTREMES = [b"", b"0", b"-1", b"1", b"536870911", b"536870912", b"4294967296", b"9223372036854775807",
@@ -38,7 +38,7 @@ def until(seconds):
 
 
 def extreme_arguments(port, seconds, chance):
-    """Every command, with arguments that nobody expects."""
+    """Sends every command with unexpected arguments."""
     with Client(port) as client:
         names = [name.decode() for name in client.command("COMMAND", "LIST")]
     names = [name for name in names if not LEFT_OUT.match(name)]
@@ -50,14 +50,14 @@ def extreme_arguments(port, seconds, chance):
         try:
             client = client or Client(port, timeout=2)
             client.command(*words)
-        except (OSError, ValueError, UnicodeDecodeError):  # it was closed, or waits for ever
+        except (OSError, ValueError, UnicodeDecodeError):  # The connection was closed, or blocks forever.
             if client:
                 client.close()
             client = None
 
 
 def slow_readers(port, seconds, chance):
-    """They ask for much and take it in small pieces, or leave."""
+    """Requests large replies, and reads them in small pieces or disconnects."""
     with Client(port) as client:
         client.command("SET", "large", b"x" * (4 << 20))
     for _ in until(seconds):
@@ -80,7 +80,7 @@ def slow_readers(port, seconds, chance):
 
 
 def idle_floods(port, seconds, chance):
-    """Hundreds of connections that say nothing, or half a word."""
+    """Opens hundreds of connections that send nothing, or half a command."""
     for _ in until(seconds):
         crowd = []
         for _ in range(500):
@@ -93,7 +93,7 @@ def idle_floods(port, seconds, chance):
 
 
 def huge_pipelines(port, seconds, chance):
-    """All requests before the first reply, in one transaction or by themselves."""
+    """Sends all requests before reading a reply, with or without a transaction."""
     for _ in until(seconds):
         count = chance.choice((1000, 50_000, 200_000))
         words = chance.choice((("SET", "key", "v"), ("GET", "key"), ("INCR", "counter"), ("WATCH", "key"),
@@ -114,12 +114,12 @@ KINDS = [extreme_arguments, slow_readers, idle_floods, huge_pipelines]
 
 
 def run_kind(kind, port, seconds, seed):
-    os.nice(10)  # the server and the quiet client have the processor first
+    os.nice(10)  # The server and the quiet client get the CPU first.
     kind(port, seconds, random.Random(seed))
 
 
 def milliseconds_of_quiet_client(client, processes):
-    """What it waited for each of its replies, until the others have ended."""
+    """Returns the quiet client's waiting time for each reply, until the hostile clients have ended."""
     waits = []
     while any(process.is_alive() for process in processes):
         for words in (("SET", "quiet", len(waits)), ("GET", "quiet")):
@@ -132,7 +132,7 @@ def milliseconds_of_quiet_client(client, processes):
 
 
 def rest_of(server, client):
-    """Memory and descriptors when the others have left."""
+    """Returns the server's memory and descriptors after the hostile clients have left."""
     wait_until("the clients that have left are forgotten",
                lambda: b"connected_clients:1\r" in client.command("INFO", "clients"))
     assert client.command("FLUSHALL") == "OK"

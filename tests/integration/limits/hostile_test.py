@@ -18,7 +18,7 @@ def node(node):
 
 
 def closed_or_error(port, raw, seconds=20):
-    """Sends raw bytes; returns what came back until the server closed, which it is to do."""
+    """Sends raw bytes, and returns the response. The server must close the connection."""
     with socket.create_connection(("127.0.0.1", port), timeout=seconds) as sock:
         try:
             sock.sendall(raw)
@@ -50,7 +50,7 @@ def test_random_bytes_do_no_harm(node, chance):
 
 
 def test_protocol_errors_match_redis(node):
-    """Frames that no client may send; the ones with a known answer are compared with Redis's text."""
+    """Sends invalid frames, and compares the errors with those of Redis where they are known."""
     answers = {
         b"*1\r\n$-5\r\n": b"-ERR Protocol error: invalid bulk length",
         b"*1\r\n$99999999999999\r\n": b"-ERR Protocol error: invalid bulk length",
@@ -130,7 +130,7 @@ def test_a_pipeline_may_be_split_anywhere(node, chance):
 
 
 def test_a_client_that_never_reads_uses_bounded_memory(node):
-    """A client that asks for gigabytes and reads nothing is stopped, not fed from memory."""
+    """A client that requests gigabytes and reads nothing is stopped, and its replies are not buffered."""
     with node.client() as client:
         assert client.command("SET", "large", b"x" * (1 << 20)) == "OK"
     before = node.rss_bytes()
@@ -142,7 +142,7 @@ def test_a_client_that_never_reads_uses_bounded_memory(node):
         for _ in range(50):
             sock.sendall(request)
     except OSError:
-        pass  # it stopped reading us, or closed: both are right
+        pass  # The server may stop reading or close the connection.
     for _ in range(20):
         assert node.answers()
         time.sleep(0.05)
@@ -161,7 +161,7 @@ def test_connection_resets_do_no_harm(node, chance):
 
 
 def test_idle_connections_do_not_block_new_ones(node):
-    """A thousand idle connections, some within a half-sent command, and a fresh client beside them."""
+    """A new client is served beside a thousand idle connections, some of them in the middle of a command."""
     socks = []
     for i in range(IDLE_CLIENTS):
         sock = socket.create_connection(("127.0.0.1", node.port), timeout=10)
@@ -178,7 +178,7 @@ def test_idle_connections_do_not_block_new_ones(node):
 
 
 def test_clients_beyond_maxclients_are_refused(node):
-    """Past maxclients a client is told so; it is served again when others have left."""
+    """A client beyond maxclients gets an error. New clients are served again once others have left."""
     with node.client() as admin:
         assert admin.command("CONFIG", "SET", "maxclients", "50") == "OK"
         crowd = [socket.create_connection(("127.0.0.1", node.port), timeout=60) for _ in range(60)]
@@ -198,7 +198,7 @@ def test_clients_beyond_maxclients_are_refused(node):
 
 
 def test_a_deep_pipeline_is_answered_completely(node):
-    """A hundred thousand commands before the first reply is read, from a client that does read later."""
+    """The client sends a hundred thousand commands before it reads the first reply."""
     with node.client() as client:
         count = 100000
         raw = encode("INCR", "deep") * count

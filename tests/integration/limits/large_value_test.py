@@ -12,7 +12,7 @@ from testing.wait import join_all, wait_until
 MB = 1 << 20
 SIZE = 512 * MB
 PATIENCE = 240  # for a disk that takes a few megabytes a second
-# Twice the default: what once held up a heartbeat here did so for longer, a busy machine rarely does.
+# Twice the default. The stalls that this test guards against were longer, and a busy machine's rarely are.
 OPTIONS = {"raft.election-timeout-min-ms": 1000}
 
 
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.exclusive, pytest.mark.timeout(1200)
 
 
 def send_value(client, key, chunk):
-    """SET key (the chunk, over and over, to 512 MB); the reply is left to be read."""
+    """Sends a SET whose value repeats the chunk up to 512 MB. The caller reads the reply."""
     client.send(b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n" % (len(key), key, SIZE))
     for _ in range(SIZE // len(chunk)):
         client.send(chunk)
@@ -28,7 +28,7 @@ def send_value(client, key, chunk):
 
 
 def elections(cluster):
-    """What moves when a node loses its leader: terms, and the leader each node knows of."""
+    """Returns each node's term and leader, which change in an election."""
     found = {}
     for server in cluster.alive():
         with server.client(PATIENCE) as client:
@@ -43,7 +43,7 @@ def lost_leaders(cluster):
 
 
 def check_everywhere(cluster, key, probe):
-    """All nodes hold it, and the same."""
+    """Checks that all nodes have the same value."""
     digests = set()
     for server in cluster.servers:
         with server.client(PATIENCE) as client:
@@ -67,7 +67,7 @@ def ask(port, command, over, result):
 
 
 class Beside:
-    """Clients that write and PING meanwhile, in processes of their own; they see no error."""
+    """Runs clients that write and PING in processes of their own. They must see no error."""
 
     def __init__(self, server):
         self.over = SPAWN.Event()
@@ -98,7 +98,7 @@ class Beside:
 
 
 def used(server):
-    """Bytes that the server counts as its data."""
+    """Returns the size of the server's dataset in bytes."""
     with server.client(PATIENCE) as client:
         return int(re.search(r"used_memory_dataset:(\d+)", client.command("INFO", "memory").decode())[1])
 
@@ -108,8 +108,7 @@ def value_of(seed, size=MB):
 
 
 def test_a_large_value_replicates_without_an_election(start_cluster):
-    """Through the leader, all alike (which compresses a thousand times), and through a follower, random.
-    """
+    """Writes a compressible value through the leader, and a random one through a follower."""
     cluster = start_cluster(OPTIONS)
     leader = cluster.leader()
     for through, chunk in ((leader, b"x" * MB), (cluster.followers()[0], value_of(1))):
@@ -127,15 +126,15 @@ def test_a_large_value_replicates_without_an_election(start_cluster):
         print(f"{SIZE >> 20} MB through the {'leader' if through is leader else 'follower'}: answered "
               f"{took_s:.1f} s after its last byte; another client's write waited {longest['INCR']} ms, its PING "
               f"{longest['PING']} ms; peak memory {max(peaks):.1f} times the value's size")
-        assert max(peaks) < 3, peaks  # of the second one: the first is still there
+        assert max(peaks) < 3, peaks  # While the second value arrives, the first one is still there.
         check_everywhere(cluster, "big", (SIZE - 100, chunk[-100:]))
         assert elections(cluster) == before, (before, elections(cluster))
         assert lost_leaders(cluster) == lost, [s.log_tail() for s in cluster.servers]
 
 
 def test_a_follower_catches_up_on_a_large_value(start_cluster):
-    """It was down meanwhile: the leader reads the value back from its log, and leads on."""
-    # Else a checkpoint would do instead of the log.
+    """The follower was down, so the leader reads the value back from its log, and stays the leader."""
+    # Otherwise the follower would get a snapshot instead of the log.
     options = {**OPTIONS, "raft.snapshot-bytes": "4gb", "raft.log-max-bytes": "8gb"}
     cluster = start_cluster(options)
     leader, down = cluster.leader(), cluster.followers()[1]
@@ -144,7 +143,7 @@ def test_a_follower_catches_up_on_a_large_value(start_cluster):
     with leader.client(PATIENCE) as client:
         send_value(client, b"big", chunk)
         assert client.read() == "OK"
-        for i in range(200):  # of which none is in the leader's memory any more, but the last ones
+        for i in range(200):  # Only the last entries are still in the leader's memory.
             assert client.command("SET", f"after{i}", "v" * 100_000) == "OK"
     before = elections(cluster)
     lost = lost_leaders(cluster)
@@ -162,12 +161,12 @@ def test_a_follower_catches_up_on_a_large_value(start_cluster):
 
 
 def half_way(server, before):
-    """Until a good part of an upload is in the server's data."""
+    """Waits until the server has stored a large part of an upload."""
     wait_until("an upload is under way", lambda: used(server) > before + SIZE // 4, PATIENCE, 0.01)
 
 
 def check_outcome(cluster, reply, old, chunk):
-    """An acknowledged value is everywhere; another one is there as a whole, or not at all."""
+    """An acknowledged value must be on all nodes. Any other value is either complete or absent."""
     with cluster.leader().client(PATIENCE) as client:
         size = client.command("STRLEN", "big")
     assert size == SIZE or (reply != "OK" and size == len(old)), (reply, size)
@@ -185,7 +184,7 @@ def check_outcome(cluster, reply, old, chunk):
 
 
 def test_a_large_value_stays_atomic_through_kills(start_cluster):
-    """kill -9 of a node that receives it, of the leader, and of the node that sends it, each half way."""
+    """Kills a receiving node, the leader, and the forwarding node, each in the middle of an upload."""
     # Checkpoints and snapshots are small enough to be written meanwhile.
     options = {**OPTIONS, "raft.snapshot-bytes": "8mb", "raft.log-max-bytes": "64mb"}
     cluster = start_cluster(options)

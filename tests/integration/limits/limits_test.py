@@ -1,4 +1,4 @@
-"""Nobody who connects can stop the server: descriptors, processor time, memory, and clients that leave."""
+"""No client can stop the server by exhausting its descriptors, CPU time or memory, or by disconnecting."""
 import signal
 import socket
 
@@ -21,7 +21,7 @@ class FewFiles(Server):
 
 
 def field_of_client(client, name, field):
-    """Of the client of that name, as CLIENT LIST shows it; None if it is not there."""
+    """Returns a field of the named client in CLIENT LIST, or None if it is not listed."""
     for line in client.command("CLIENT", "LIST").decode().splitlines():
         fields = dict(pair.split("=", 1) for pair in line.split(" "))
         if fields["name"] == name:
@@ -79,7 +79,7 @@ def test_many_arguments_take_linear_time(node):
 
 
 def test_a_transaction_waits_for_nothing(node):
-    """Work that would wait for the stripes that EXEC holds is refused, or left to other threads."""
+    """A command that would wait for the stripes that EXEC holds is refused, or runs on another thread."""
     client = node.client(PATIENCE)
     assert client.command("SET", "x", 1) == "OK"
     for first in (("GET", "x"), ("SET", "x", 1)):
@@ -99,7 +99,7 @@ def test_a_transaction_waits_for_nothing(node):
 
 
 def test_replies_of_all_sizes_keep_their_order(node):
-    """Behind a write, and in EXEC: some are copied at once, others when the client reads."""
+    """After a write and inside EXEC, some replies are copied at once, and others when the client reads."""
     sizes = [10, 4000, 100_000, 3 * MB]
     values = {f"k{size}": bytes([65 + i]) * size for i, size in enumerate(sizes)}
     keys = [f"k{sizes[i * 7 % 4 if i % 3 else 1]}" for i in range(120)]
@@ -115,7 +115,7 @@ def test_replies_of_all_sizes_keep_their_order(node):
 
 
 def test_large_replies_keep_their_place_beside_skipped_ones(node):
-    """CLIENT REPLY SKIP once took back the large reply before it."""
+    """Regression test: CLIENT REPLY SKIP dropped the large reply before it."""
     value = b"x" * (3 * MB)
     client = node.client(PATIENCE)
     assert client.command("SET", "big", value) == "OK"
@@ -127,7 +127,7 @@ def test_large_replies_keep_their_place_beside_skipped_ones(node):
 
 @pytest.mark.slow
 def test_costly_commands_hold_up_nobody(node):
-    """A batch of costly commands gives way to others after each of them; costly patterns are tried without locks."""
+    """A batch of costly commands yields after each one, and costly patterns are matched without locks."""
     other = node.client(PATIENCE)
     for i in range(100):
         assert other.command("SET", f"{'a' * 9000}{i}", 1) == "OK"
@@ -156,7 +156,7 @@ def test_costly_commands_hold_up_nobody(node):
 
 
 @pytest.mark.slow
-def test_replies_are_made_as_they_are_read(node):
+def test_replies_are_built_as_they_are_read(node):
     """Forty large replies of a pipeline, or of one EXEC, are never in memory together."""
     size, count = 20 * MB, 40
     value = bytes(range(256)) * (size // 256)
@@ -201,15 +201,15 @@ def test_a_client_over_its_output_limit_is_closed_early(start_node):
 
 
 @pytest.mark.slow
-def test_followers_make_no_replies(cluster):
-    """Nobody reads what a follower's apply would answer."""
+def test_followers_build_no_replies(cluster):
+    """No client reads the reply of a write that a follower applies."""
     size = 60 * MB
     follower = cluster.followers()[0]
     with cluster.leader().client(PATIENCE) as client, follower.client(PATIENCE) as reader:
         assert client.command("SET", "big", b"x" * size) == "OK"
         assert client.command("SET", "a", 0) == "OK"
         assert reader.command("STRLEN", "big") == size
-        # Of the SET itself, until the log's backend has flushed it.
+        # The memory of the SET itself, until the log's backend has flushed it.
         wait_until("the value is there once", lambda: follower.rss_bytes() < 2 * size)
         follower.forget_peak()
         before = follower.peak_bytes()
@@ -237,7 +237,7 @@ def test_queued_commands_count_as_input(start_node):
 
 @pytest.mark.slow
 def test_client_memory_statistics_rise_and_fall(node):
-    """CLIENT LIST shows who holds much, whichever way, and both figures fall when it is over."""
+    """CLIENT LIST shows the clients with large input or output buffers, and both figures fall afterwards."""
     def total():
         return int(info(admin, "memory")["mem_clients_normal"])
 
@@ -304,7 +304,7 @@ def test_clients_that_leave_while_they_wait_are_freed(node):
 
 
 def test_a_long_pattern_does_not_occupy_a_worker(node):
-    """It once took the product of both lengths, hours."""
+    """Regression test: matching took time proportional to the product of both lengths, which was hours."""
     client = node.client(PATIENCE)
     assert client.command("SET", "a" * MB, 1) == "OK"
     assert client.command("KEYS", "*" + "a" * (MB // 2) + "b") == []
@@ -313,7 +313,7 @@ def test_a_long_pattern_does_not_occupy_a_worker(node):
 
 @pytest.mark.slow
 def test_shutdown_ends_despite_a_hanging_disk(start_node):
-    """Under writes, with a checkpoint going on, and with a disk that hangs."""
+    """Shuts down under writes, during a checkpoint, and with a disk that hangs."""
     node = start_node({"fault.enabled": "yes", "shutdown-timeout": 3})
     with node.client(PATIENCE) as client:
         assert client.command("SET", "a", 1) == "OK"

@@ -1,4 +1,4 @@
-"""Writes wait for a checkpoint when the log reaches its limit, but never silently and never for good."""
+"""Writes wait for a checkpoint when the log reaches its limit, but never silently and never forever."""
 from testing.cluster import STEADY
 from testing.resp import ok
 from testing.server import FAULTS

@@ -8,7 +8,7 @@ from testing.wait import wait_until
 MB = 1_000_000
 LIMIT = 100 * MB
 LIMITED = {"maxmemory": LIMIT}
-VALUE = 28 * MB  # three fit
+VALUE = 28 * MB  # Three such values fit.
 KEYS = [f"k{i}" for i in range(10)]
 
 
@@ -18,7 +18,7 @@ def refused(reply):
 
 
 def stored(client):
-    """Bytes of the values; the limit holds."""
+    """Returns the total size of the values, and checks the limit."""
     total = sum(client.command("STRLEN", key) for key in client.command("KEYS", "*"))
     assert total <= LIMIT, total
     return total
@@ -91,7 +91,7 @@ def test_the_limit_holds_through_followers(start_cluster):
     cluster = start_cluster(STEADY | LIMITED)
     follower = cluster.followers()[0]
     for server in cluster.servers:
-        with server.client() as client:  # the first leader tells the others
+        with server.client() as client:  # The first leader's settings reach the other nodes.
             wait_until("the limit is known",
                        lambda: client.command("CONFIG", "GET", "maxmemory")[1] == str(LIMIT).encode())
     with follower.client() as client:

@@ -1,4 +1,4 @@
-"""Strangers guess slowly, and push out nobody who belongs here. See docs/decisions/079-strangers.md."""
+"""Unauthenticated peers can guess only slowly, and displace nobody. See docs/decisions/079-strangers.md."""
 import contextlib
 import socket
 import ssl
@@ -45,7 +45,7 @@ def test_guessed_passwords_are_slowed(node, sentinel, login, reconnects):
     ok(replies[-1])
 
 
-def test_a_transaction_cannot_guess_on(node, client):
+def test_a_transaction_cannot_keep_guessing(node, client):
     guesses = [("AUTH", "admin", f"guess{i}") for i in range(1000)] + [("AUTH", "admin", "right")]
     with slowed():
         replies = client.pipeline([("MULTI",), *guesses, ("EXEC",), ("ACL", "WHOAMI")])
@@ -53,7 +53,7 @@ def test_a_transaction_cannot_guess_on(node, client):
     ok(client.command("AUTH", "admin", "right"))
 
 
-def test_waiting_answers_move_with_their_connections(start_node):
+def test_delayed_replies_move_with_their_connections(start_node):
     node = start_node({"runtime.network-threads-min": 3, "runtime.network-threads-max": 3})
     ok(node.command("ACL", "SETUSER", "admin", "on", ">right", "+@all"))
     clients = [node.client() for _ in range(30)]
@@ -64,7 +64,7 @@ def test_waiting_answers_move_with_their_connections(start_node):
         assert [client.read()[:9] for _ in range(4)] == ["WRONGPASS", "WRONGPASS", "OK", "PONG"]
 
 
-def test_a_server_stops_while_answers_wait(node):
+def test_a_server_stops_while_replies_are_delayed(node):
     clients = [node.client() for _ in range(20)]
     for client in clients:
         client.send(encode("AUTH", "admin", "guess") * 1000)

@@ -225,7 +225,7 @@ class Calls:
         return [b"0" if blocking and arg == b"0.001" else arg for arg in args]
 
     def _lengthen(self, args, count):
-        """Repeats keys, or else the arguments behind the first key, until the call has about `count` arguments."""
+        """Repeats keys, or else the arguments after the first key, until the call has about `count` arguments."""
         spec = self.command.key_specs[-1]
         index, find = search(spec, b"begin_search").get(b"index"), search(spec, b"find_keys")
         missing = max(0, count - len(args))

@@ -16,8 +16,8 @@ def config(name, value):
 class Condition:
     """The server is healthy and its client may do everything."""
 
-    options = {}  # Both servers start with these.
-    users = ["default"]  # The client of a cell logs in as one of these.
+    options = {}  # Both servers start with these options.
+    users = ["default"]  # The client of a cell logs in as one of these users.
     needs_one_slot = False
     holds_writes = False
 

@@ -14,7 +14,7 @@ SEED = 1
 TAG = b"{t}"
 EMPTIED_TAG = b"{b}"  # Its slot comes before that of TAG.
 RESULTS = TAG + b"results"
-GROWN = 600  # This is above the limits of all compact encodings.
+GROWN = 600  # Above the limits of all compact encodings.
 ERASE_RESULTS = {"flushall", "flushdb", "swapdb"}
 # The first write makes sure that the command runs in apply.
 RECORD = """

@@ -158,7 +158,7 @@ class Side:
         return {"replies": [self._actor.read(), *replies], "waited": [blocked, waited]}
 
     def _read(self, client, count, blocked_before):
-        """Reads replies, and leaves the condition behind the last one or as soon as it makes the client wait."""
+        """Reads replies, and leaves the condition after the last one, or as soon as it makes the client wait."""
         replies = []
         while len(replies) < count and not (self._condition.holds_writes and self._waits(client, blocked_before)):
             replies.append(client.read())

@@ -21,7 +21,7 @@ from testing.server import FAULTS
 from testing.wait import wait_until
 
 GUIDES = paths.ROOT / "docs" / "guides"
-# Repeated until they show it.
+# These commands are repeated until they print the expected output.
 LOOKS = ("curl", "redis-cli -p 7002 get", "redis-cli -p 7001 dbsize", "kiwi-ctl --node 127.0.0.1:7001 status",
          "kiwi-ctl --node 127.0.0.1:7001 trace", "tail")
 SECONDS = 60
@@ -29,7 +29,7 @@ FUNCTION = "#!lua name=one\nredis.register_function('f', function() return 1 end
 
 
 def steps(text):
-    """[(section, command, [lines shown])] of the console blocks."""
+    """Returns the console blocks as [(section, command, [lines shown])]."""
     found, section = [], ""
     for title, block in re.findall(r"^#+ (.*?)$|^```console\n(.*?)^```$", text, re.S | re.M):
         section = title or section
@@ -44,7 +44,7 @@ def steps(text):
 
 
 class Reader:
-    """Somebody who follows the guides in a folder of their own."""
+    """Follows the guides in a folder of its own."""
 
     def __init__(self, folder, ports, redis=None):
         """`ports` maps the ports of the pages to the real ones."""
@@ -85,7 +85,7 @@ class Reader:
             raise AssertionError(f"{page}: {section}: $ {command}: expected {shown}, got {said[0]!r}") from None
 
     def prepare(self, page, section):
-        """What is there before the commands of a section."""
+        """Sets up the state that the commands of a section expect."""
         if page == "monitor.md" and section == "Prometheus":
             text = re.search(r"```yaml\n(.*?)```", (GUIDES / page).read_text(), re.S)[1]
             (self.folder / "prometheus.yml").write_text(text)

@@ -40,7 +40,7 @@ def test_errors_of_scripts_become_valid_and_short_labels():
 
 
 def test_every_path_serves_valid_metrics():
-    """Whatever has happened before, each path is valid, and /metrics is all of them."""
+    """After any load, each path serves valid metrics, and /metrics is their union."""
     server, port = metered_node()
     with server.client() as client:
         for command in (("SET", "a", "1"), ("GET", "a"), ("NOSUCH",), ("INCR", "a"), ("GET",),
@@ -58,7 +58,7 @@ def test_every_path_serves_valid_metrics():
 
 
 def test_counters_match_a_known_load():
-    """After a load that is known to the command, the figures are just that."""
+    """After an exactly known load, the counters match it."""
     server, port = metered_node({"raft.checksum-interval-ms": 0})  # A check could be synced during the scrape.
     client = server.client()
     before = scrape(port)
@@ -100,7 +100,7 @@ def settled(port, requests):
 
 
 def test_stages_add_up_to_the_total_latency():
-    """A write goes through seven stages, a read through four; their sum is the whole; a switch ends it."""
+    """A write has seven stages and a read four, which add up to the total. An option turns the measurement off."""
     server, port = metered_node()
     client = server.client()
     for i in range(800):
@@ -142,7 +142,7 @@ def test_priorities_have_series_of_their_own():
         for _ in range(n):
             client.command("PING")
     families = wait_until("all are counted", lambda: counted_low(port), 30, 0.1)
-    # CLIENT PRIORITY itself comes with the priority of before.
+    # CLIENT PRIORITY itself runs at the previous priority.
     assert value(families, "kiwi_requests_total", priority="high") == 81
     assert value(families, "kiwi_requests_total", priority="low") == 48
     for priority, n in (("high", 5), ("low", 3)):
@@ -167,7 +167,7 @@ def test_memory_limits_are_shown():
 
 
 def test_pipelined_calls_are_counted(node, client):
-    """Calls of one command in a row share a time, and each counts; one that is refused does not."""
+    """Consecutive calls of one command share a timing, but each is counted. A refused call is not."""
     other = node.client()
     client.pipeline([("SET", f"k{i}", i) for i in range(37)] + [("GET", f"k{i}") for i in range(53)] +
                     [("GET",)] * 2)
@@ -185,7 +185,7 @@ def test_pipelined_calls_are_counted(node, client):
 
 
 def test_resetstat_does_not_reset_metrics():
-    """CONFIG RESETSTAT is for INFO: a counter never falls."""
+    """CONFIG RESETSTAT affects only INFO, because a Prometheus counter must never decrease."""
     server, port = metered_node()
     client = server.client()
     for _ in range(10):
@@ -196,7 +196,7 @@ def test_resetstat_does_not_reset_metrics():
 
 
 def test_a_slow_disk_shows_in_the_metrics():
-    """A disk that is slow for a while: the breaker of Low and the syncs of the log show it."""
+    """A temporarily slow disk shows in the Low breaker and in the log's sync times."""
     server, port = metered_node({**FAULTS, "metrics.rate-limit": 0, "runtime.breaker.min-failures": 4,
                                  "runtime.breaker.open-ms": 3600000, "runtime.breaker.timeout-low-ms": 1})
     operator = server.client()
@@ -224,7 +224,7 @@ def opened_low(client, port):
 
 @pytest.mark.slow
 def test_counters_stay_exact_while_pools_resize():
-    """Threads come and go under load and scrapes: totals never fall, and in the end nothing is lost."""
+    """Threads start and stop under load and scrapes. Totals never decrease, and no count is lost."""
     server, port = metered_node({"metrics.rate-limit": 0})
     sent, stop = [0] * 4, threading.Event()
 
@@ -260,7 +260,7 @@ def test_counters_stay_exact_while_pools_resize():
 
 
 def test_credentials_are_required_and_never_shown():
-    """Token and password; neither is shown by anything; both can be changed."""
+    """The token and the password appear in no output, and both can be changed."""
     secret, other = "s3cret-token", "an-other-one"
     server, port = metered_node({"metrics.token": secret, "metrics.password": "pa55-word", "metrics.user": "prom",
                                  "slowlog-log-slower-than": 0, "loglevel": "debug"})
@@ -279,7 +279,7 @@ def test_credentials_are_required_and_never_shown():
         assert get(port, headers={"Authorization": f"Bearer {secret}"})[0] == 401
         assert get(port, headers={"Authorization": f"Basic {basic}"})[0] == 401
         assert get(port, headers={"Authorization": f"Bearer {other}"})[0] == 200
-        # Two at once, while scrapers change over from one to the other.
+        # Two are valid at once, while scrapers switch from one to the other.
         assert client.command("CONFIG", "SET", "metrics.token", f"{other} {secret}") == "OK"
         for token in (secret, other):
             assert get(port, headers={"Authorization": f"Bearer {token}"})[0] == 200
@@ -318,7 +318,7 @@ def connect(port):
 
 @pytest.mark.slow
 def test_hostile_http_clients_do_no_harm():
-    """Rubbish, silence, drips and clients that do not read: the server's own clients notice nothing."""
+    """HTTP clients that send garbage, stay silent, trickle or never read do not affect the server's clients."""
     server, port = metered_node({"metrics.rate-limit": 0, "raft.fsync": "no"})
     client = server.client(timeout=10)
     rubbish = [b"\r\n\r\n", b"\0" * 1000, b"GET\r\n\r\n", b"x" * 200_000, b"GET / HTTP/9.9\r\n\r\n",
@@ -336,14 +336,14 @@ def test_hostile_http_clients_do_no_harm():
             assert b"root:" not in answer
         assert client.command("PING") == "PONG"
     crowd = [connect(port) for _ in range(100)]
-    for i, sock in enumerate(crowd):  # some silent, some half a request, some that never read
+    for i, sock in enumerate(crowd):  # Some stay silent, some send half a request, and some never read.
         with contextlib.suppress(OSError):
             sock.sendall((b"", b"GET /metr", b"GET /metrics HTTP/1.1\r\n\r\n")[i % 3])
     end = time.monotonic() + 2
     while time.monotonic() < end:
         assert client.command("SET", "k", "v") == "OK"
         with contextlib.suppress(OSError):
-            crowd[0].sendall(b"G")  # a drip
+            crowd[0].sendall(b"G")  # A slow trickle.
     for sock in crowd:
         sock.close()
     wait_until("the endpoint answers again", lambda: health(server)[0] == 200)
@@ -369,7 +369,7 @@ def test_a_node_without_a_leader_is_unhealthy(cluster):
 
 @pytest.mark.slow
 def test_a_leader_that_commits_nothing_is_unhealthy(start_cluster):
-    """The others answer it, but their disks take no writes."""
+    """The followers answer heartbeats, but their disks accept no writes."""
     cluster = start_cluster(FAULTS | STEADY, metrics=True)
     leader = cluster.leader()
     port = leader.args["metrics.port"]
@@ -390,7 +390,7 @@ def unhealthy(port):
 
 
 def test_a_cluster_reports_replication_metrics(start_cluster):
-    """The leader tells the lag of each follower; a follower times its clients' writes, too."""
+    """The leader reports each follower's lag, and a follower also times its clients' writes."""
     cluster = start_cluster(STEADY, metrics=True)
     leader = cluster.leader()
     follower = cluster.followers()[0]
@@ -400,7 +400,7 @@ def test_a_cluster_reports_replication_metrics(start_cluster):
             assert client.command("SET", f"k{i}", "v") == "OK"
     node = ids[leader]
 
-    def arrived():  # the one that was not needed for a majority may come later
+    def arrived():  # The follower that the majority did not need may be later.
         shown = scrape(leader.metrics_port)
         return None if any(value(shown, "kiwi_raft_peer_match_index", node=node, peer=ids[server]) < 100
                            for server in cluster.servers if server is not leader) else shown
@@ -467,7 +467,7 @@ def test_a_failover_shows_in_the_metrics(start_cluster):
 
 
 def test_errors_and_refused_peers_are_counted():
-    """Errors by their first word, and connections to the raft port that came to nothing."""
+    """Errors are counted by code, and so are failed connections to the raft port."""
     server, port = metered_node({"raft.port": free_port(), "raft.bootstrap": "yes"})
     client = server.client()
     client.command("SET", "text", "x")
@@ -485,7 +485,7 @@ def test_errors_and_refused_peers_are_counted():
 
 
 def test_the_history_keeps_recent_samples():
-    """A history of key figures, in INFO and RAFT.STATUS, no longer than it may be."""
+    """INFO and RAFT.STATUS show a history of key figures, whose length is bounded."""
     server, _ = metered_node({"metrics.interval-ms": 100, "metrics.retention-seconds": 1})
     with server.client() as client:
         client.command("SET", "k", "v")

@@ -29,7 +29,7 @@ def start_blank(server):
 
 
 def test_kiwi_ctl_backs_up_and_restores(cluster, tmp_path):
-    """A backup of a cluster, taken by the tool, is a server of its own with the same keys."""
+    """A backup that kiwi-ctl takes of a cluster restores as a separate server with the same keys."""
     for i in range(100):
         assert cluster.leader().ask("SET", f"key{i}", i) == "OK"
     follower = cluster.followers()[0]
@@ -50,7 +50,7 @@ def test_kiwi_ctl_backs_up_and_restores(cluster, tmp_path):
 
 
 def test_kiwi_ctl_changes_the_membership(cluster):
-    """join, add, promote and remove, each told to any node."""
+    """join, add, promote and remove work through any node."""
     follower = cluster.followers()[0]
     assert follower.ask("SET", "a", "b") == "OK"
     new = start_blank(cluster.new_node(4))
@@ -73,8 +73,8 @@ def test_kiwi_ctl_changes_the_membership(cluster):
 
 @pytest.mark.slow
 def test_a_join_survives_a_change_of_leader(cluster):
-    """The next leader's log reaches back to the beginning, but a joiner takes only a snapshot: it makes one."""
-    leader, value = cluster.leader(), random.Random(1).randbytes(100_000)  # which does not compress
+    """The next leader's log is complete, but a joining node accepts only a snapshot, so the leader makes one."""
+    leader, value = cluster.leader(), random.Random(1).randbytes(100_000)  # Incompressible.
     for i in range(20):
         assert leader.ask("SET", f"key{i}", value) == "OK"
     assert leader.ask("CONFIG", "SET", "raft.snapshot-bytes-per-second", "64kb") == "OK"  # half a minute
@@ -92,14 +92,14 @@ def test_a_join_survives_a_change_of_leader(cluster):
 
 @pytest.mark.slow
 def test_leader_removes_itself(cluster):
-    """A leader that is to go hands over first: the next one removes it, and service goes on at once."""
+    """A leader that is being removed hands over first. Its successor removes it, and service continues at once."""
     leader = cluster.leader()
     term = leader.status()["term"]
     reply = leader.ask("RAFT.NODE", "REMOVE", leader.id)
     assert isinstance(reply, RespError) and reply.startswith("NOTLEADER the leader is node"), reply
     assert not leader.leads()
     assert leader.members().get(leader.id) == "voter", "nothing was removed yet"
-    # The tool goes to whoever leads by itself.
+    # kiwi-ctl finds the leader by itself.
     target = cluster.wait_serving()
     succeeded(ctl("remove", "--yes", target.id, node=target))
     wait_until("it knows", lambda: target.status().get("part") == "removed")
@@ -111,7 +111,7 @@ def test_leader_removes_itself(cluster):
 
 @pytest.mark.slow
 def test_a_node_learns_that_it_was_removed_while_down(cluster):
-    """It comes back, hears nothing but refusals, and says what they mean instead of campaigning."""
+    """The node restarts, is refused by all peers, and reports its removal instead of campaigning."""
     leader = cluster.leader()
     gone = cluster.followers()[0]
     gone.kill()
@@ -123,7 +123,7 @@ def test_a_node_learns_that_it_was_removed_while_down(cluster):
     wait_until("it knows", lambda: gone.status().get("part") == "removed")
     assert "the cluster has removed this node" in await_state(gone, "barred")
     status = gone.status()
-    time.sleep(2)  # several election timeouts: nothing moves
+    time.sleep(2)  # Nothing changes during several election timeouts.
     assert gone.status()["term"] == status["term"] and gone.status()["role"] == "follower"
     assert cluster.wait_serving().status()["term"] == term
 
@@ -182,7 +182,7 @@ def test_raft_status_works_in_resp2_and_resp3(cluster):
 
 @pytest.mark.slow
 def test_a_node_that_cannot_write_answers_reads(cluster):
-    """Its disk fails: it cannot apply what others write, and says so instead of letting clients wait."""
+    """A node whose disk fails cannot apply new writes, and says so instead of letting clients wait."""
     leader = cluster.wait_serving()
     follower = cluster.followers()[0]
     assert not isinstance(follower.ask("FAULT.INJECT", "fsync-error"), RespError)
@@ -190,7 +190,7 @@ def test_a_node_that_cannot_write_answers_reads(cluster):
     reply = follower.ask("GET", "a")
     assert isinstance(reply, RespError) and "lags too far behind" in reply, reply
     assert follower.ask("SET", "a", "2").startswith("MISCONF")
-    # An EXEC ends its transaction, whatever it is answered.
+    # EXEC ends its transaction, whatever its reply.
     with follower.client(timeout=15) as client:
         assert client.command("MULTI") == "OK"
         assert client.command("SET", "a", "2").startswith("MISCONF")
@@ -208,7 +208,7 @@ def test_a_node_that_cannot_write_answers_reads(cluster):
 
 @pytest.mark.slow
 def test_strangers_at_the_raft_port_do_no_harm(cluster):
-    """Strangers by the thousand, silent or talking nonsense, keep neither clients nor members out."""
+    """A thousand connections that are silent or send garbage keep out neither clients nor members."""
     leader = cluster.leader()
     before = {n.id: n.rss_bytes() for n in cluster.servers}
     crowd = []
@@ -272,7 +272,7 @@ def test_faults_use_configured_defaults_and_are_logged(start_node):
         for fault in ("delay", "fsync-error", "clock-skew"):
             assert f"fault injected node=7 kind={fault} " in node.log_tail(50)
         client.command("FAULT.INJECT", "pause", 10)
-        client.command("FAULT.INJECT", "slow-disk", 2)  # in place of the other one
+        client.command("FAULT.INJECT", "slow-disk", 2)  # Replaces the previous fault.
         for ended in ("pause from=7 to=7 probability=1 amount=10", "slow-disk from=7 to=7 probability=1 amount=1"):
             assert f"fault cleared node=7 kind={ended} " in node.log_tail(50), node.log_tail(50)
         assert "kind=delay from=* to=* " in node.log_tail(50)
@@ -280,7 +280,7 @@ def test_faults_use_configured_defaults_and_are_logged(start_node):
 
 
 def test_a_cluster_works_behind_address_translation():
-    """Behind relays, as behind NAT: no file names a peer by the address that the peer listens on."""
+    """The nodes are behind relays, as behind NAT, so no file has the address on which a peer listens."""
     cluster = Cluster(FAULTS)
     relays = {}
     try:
@@ -310,7 +310,7 @@ def test_a_cluster_works_behind_address_translation():
 
 @pytest.mark.slow
 def test_an_added_node_joins_only_if_it_is_blank(cluster):
-    """`add` is enough: the node learns of it, now or when it starts."""
+    """`add` is enough: the node learns of it at once, or when it starts."""
     leader = cluster.leader()
     assert leader.ask("SET", "a", "b") == "OK"
     busy = create([cluster.new_node(99).start(wait=False)])
@@ -327,14 +327,14 @@ def test_an_added_node_joins_only_if_it_is_blank(cluster):
 
 
 def test_a_single_node_grows():
-    """It began without a raft port. With one, and started anew, it takes others in, and keeps what it has."""
+    """The node began without a raft port. After a restart with one, it admits other nodes and keeps its data."""
     ports = [free_port() for _ in range(3)]
     first = Server({"raft.snapshot-entries": 10})
     later = [Server({"raft.port": port}) for port in ports[1:]]
     first.start()
     with first.client() as client:
         assert client.command("SET", "a", "b") == "OK"
-        # Its checkpoint names it by an address without a port, and its log is compacted behind that.
+        # Its checkpoint has an address without a port, and its log is compacted up to there.
         wait_until("the log is compacted", lambda: client.command("SET", "c", "d") == "OK" and
                    client.command("RAFT.SNAPSHOT") == "OK" and first.status()["first_index"] > 1)
     first.stop()
@@ -347,7 +347,7 @@ def test_a_single_node_grows():
                lambda: list(first.members().values()).count("learner") == 0 and len(first.members()) == 3, 60)
     for server in later:
         wait_until("it has the key", lambda: server.ask("GET", "a") == b"b")
-    # It has grown: without the raft port it would reach nobody, and its clients would wait for ever.
+    # The cluster has grown. Without the raft port, the node would reach no peer and its clients would wait forever.
     first.stop()
     del first.args["raft.port"]
     assert "set raft.port" in first.refused_start()
@@ -355,14 +355,14 @@ def test_a_single_node_grows():
 
 @pytest.mark.slow
 def test_spares_wait_for_a_vote(start_cluster):
-    """With a replication factor of three, a fourth node has all data, and votes when one of the three goes."""
+    """With a replication factor of three, a fourth node has all data, and votes once one of the three leaves."""
     cluster = start_cluster({**FAULTS, **STEADY, "raft.replication-factor": "3"})
     leader = cluster.leader()
     assert leader.ask("SET", "a", "b") == "OK"
     spare = start_blank(cluster.new_node(4))
     succeeded(ctl("join", f"127.0.0.1:{leader.raft_port}", node=spare))
     wait_until("it has all", lambda: spare.status().get("applied_index") == leader.status()["last_index"])
-    time.sleep(0.5)  # several looks at learners
+    time.sleep(0.5)  # The leader checks its learners several times.
     assert leader.members()[4] == "learner"
     assert leader.status()["replication_factor"] == 3
     refused = ctl("promote", 4, node=leader)
@@ -375,7 +375,7 @@ def test_spares_wait_for_a_vote(start_cluster):
 
 
 def test_unwritable_folders_stop_the_start(tmp_path):
-    """Refused with the option, where it stands, and why; nothing else is begun."""
+    """The error names the option, where it was set, and the reason. Nothing else starts."""
     (tmp_path / "file").write_text("")
     for option, section in (("dir", "storage"), ("log-dir", "raft")):
         conf = tmp_path / "kiwi.conf"

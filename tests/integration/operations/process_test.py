@@ -1,4 +1,4 @@
-"""Tests of the server as a process: starting, stopping, being configured, being full, being busy."""
+"""The server as a process: startup, shutdown, configuration, full memory and heavy load."""
 import socket
 import threading
 
@@ -23,10 +23,10 @@ def test_a_write_survives_a_kill(node):
 
 
 def test_a_stop_under_load_loses_no_write(node):
-    """SIGTERM while clients write: exit code 0, and what was acknowledged is there."""
+    """After SIGTERM under writes, the exit code is 0 and all acknowledged writes are there."""
     writers = [Writer(f"w{i}", node) for i in range(3)]
     for writer in writers:
-        writer.tolerate = "."  # whatever a server that is leaving says
+        writer.tolerate = "."  # Any error of a stopping server is acceptable.
         writer.start()
     wait_until("the load runs", lambda: all(w.acked > 300 for w in writers))
     node.stop()
@@ -48,7 +48,7 @@ def test_a_second_server_on_one_folder_is_refused(start_node):
 
 
 def test_a_bad_configuration_stops_the_start(tmp_path):
-    """A bad value stops the start: file, line, key, value, and what is allowed."""
+    """The error names the file, the line, the key, the value, and the allowed values."""
     path = tmp_path / "bad.conf"
     for text, words in (
             ("[network]\nport = 70000\n", [str(path), "2", "port", "70000", "65535"]),
@@ -63,7 +63,7 @@ def test_a_bad_configuration_stops_the_start(tmp_path):
 
 
 def test_a_rewritten_configuration_is_loaded(tmp_path):
-    """CONFIG SET and REWRITE, and a start from what was written."""
+    """A server starts from the file that CONFIG SET and CONFIG REWRITE have produced."""
     path, port = tmp_path / "kiwi.conf", free_port()
     path.write_text(f"# kept\n[network]\nport = {port}\n[storage]\ndir = {tmp_path}/data\n")
     for expected in (b"0", b"77"):
@@ -113,7 +113,7 @@ def test_clients_connect_through_a_unix_socket(start_node, tmp_path):
 
 @pytest.mark.slow
 def test_compaction_bounds_disk_usage(start_node):
-    """The same few keys, written again and again: the folder stays small, since the log is compacted."""
+    """Overwriting a few keys keeps the folder small, because the log is compacted."""
     args = {"raft.snapshot-entries": 200, "raft.snapshot-bytes": "1mb", "raft.log-write-buffer-bytes": "2mb",
             "raft.fsync": "no"}
     node = start_node(args)
@@ -140,7 +140,7 @@ def folder_bytes(folder):
 
 
 def test_full_memory_refuses_only_writes(node):
-    """maxmemory without eviction: writes that need memory are refused, everything else goes on."""
+    """With maxmemory and no eviction, only the writes that need memory are refused."""
     with node.client() as client:
         assert client.command("SET", "kept", "x") == "OK"
         used = int(info(client, "memory")["used_memory"])
@@ -158,7 +158,7 @@ def test_full_memory_refuses_only_writes(node):
 
 
 def test_pipelines_keep_their_order(node):
-    """Reads and writes by turns in deep pipelines of several connections: each reply in its place."""
+    """Several connections alternate reads and writes in deep pipelines, and each reply is in its place."""
     def talk(node, who):
         with node.client() as client:
             for start in range(0, 3000, 300):
@@ -179,7 +179,7 @@ def test_pipelines_keep_their_order(node):
 
 @pytest.mark.slow
 def test_a_large_value_survives_a_kill(node):
-    """Values far beyond any buffer, both ways, and what a restart finds of them."""
+    """Values far larger than any buffer are written, read, and found again after a restart."""
     value = bytes(range(256)) * (64 << 12)  # 64 MiB
     with node.client() as client:
         assert client.command("SET", "large", value) == "OK"
@@ -194,7 +194,7 @@ def test_a_large_value_survives_a_kill(node):
 
 
 def test_a_large_reply_taken_at_once_does_not_stop_its_connection(client):
-    """More than reply-backlog-bytes at once pauses a connection; it goes on once the socket took it."""
+    """A reply above reply-backlog-bytes pauses its connection, which resumes once the socket has taken the reply."""
     for megabytes in (2, 4, 8):
         value = b"v" * (megabytes << 20)
         assert client.command("SET", "large", value) == "OK"

@@ -6,7 +6,7 @@ from testing.wait import wait_until
 
 
 def prepare(machines, section):
-    """What has happened when somebody opens the page there."""
+    """Creates the situation that a section of the page assumes."""
     key = f"before {section}"
     machines.ask(1, "SET", key, "yes")  # the cluster serves between all procedures
     wait_until("a new voter has opened to clients", lambda: machines.servers[3].ask("GET", key) == b"yes")
@@ -15,7 +15,7 @@ def prepare(machines, section):
         machines.servers[2].kill()
     if section == "Full disk":
         machines.ask(2, "FAULT.INJECT", "disk-full")
-        for _ in range(80):  # the log goes on in files that it has already
+        for _ in range(80):  # The log continues in its existing files.
             machines.ask(1, "SET", "fills", "x" * 1_000_000)
 
 

@@ -15,7 +15,7 @@ from testing.wait import wait_until
 
 TRACE, CALLER = "0af7651916cd43dd8448eb211c80319c", "00f067aa0ba902b7"
 TRACEPARENT = f"00-{TRACE}-{CALLER}-01"
-SERVER = 2  # This is the kind of a request's span.
+SERVER = 2  # The kind of a request's span.
 SECRET = "HUSHHUSH"
 
 

@@ -13,7 +13,7 @@ from testing.wait import wait_until
 
 
 def test_renamed_log_is_replaced(node):
-    """Log rotation without a signal, and with the signals that its rules send."""
+    """The log is reopened after a rotation, both without a signal and with the signals that logrotate sends."""
     log = node.folder / "logs" / "kiwi.log"
     node.stop()
     node.args["logfile"] = log
@@ -44,7 +44,7 @@ def test_a_closed_standard_error_does_no_harm():
         for redirection in ("2>&-", f"2>&{write_end}"):
             server.start(command=["bash", "-c", f'exec "$@" {redirection}', "bash", *server.command_line()],
                          pass_fds=[write_end])
-            for _ in range(1000):  # a line of the log each: more than a pipe holds
+            for _ in range(1000):  # Each causes a log line, and together they exceed a pipe's capacity.
                 assert server.answers()
             server.stop()
         for file in server.folder.rglob("*"):
@@ -55,7 +55,7 @@ def test_a_closed_standard_error_does_no_harm():
 
 
 def test_a_slow_disk_is_reported(start_node):
-    """Where people look first: the latency monitor, the log, the metrics."""
+    """The latency monitor, the log and the metrics all show it."""
     args = {"fault.enabled": "yes", "latency-monitor-threshold": 100, "metrics.port": free_port()}
     node = start_node(args)
     client = node.client()

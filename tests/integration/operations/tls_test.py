@@ -113,7 +113,7 @@ def key_updates(secrets, _):
 
 
 @pytest.mark.parametrize("protocol, forge", [("TLSv1.2", renegotiation), ("TLSv1.3", key_updates)])
-def test_a_client_cannot_pile_up_answers_of_tls_itself(start_node, tmp_path, protocol, forge):
+def test_a_client_cannot_pile_up_tls_protocol_replies(start_node, tmp_path, protocol, forge):
     node = start_node({"tls-protocols": protocol, "tls-ciphers": "ECDHE-ECDSA-AES128-GCM-SHA256",
                        "tls-ciphersuites": "TLS_AES_128_GCM_SHA256"}, tls=True)
     context, log = certificates.client().context(), tmp_path / "secrets"
@@ -129,7 +129,7 @@ def test_a_client_cannot_pile_up_answers_of_tls_itself(start_node, tmp_path, pro
     assert node.command("PING") == "PONG"
 
 
-def test_a_close_notify_directly_behind_a_request_ends_the_connection(node):
+def test_a_close_notify_directly_after_a_request_ends_the_connection(node):
     with Client(node.port) as plain:
         tls, outgoing, _ = shake_hands(plain, certificates.client_context())
         tls.write(encode("SET", "k", "v"))

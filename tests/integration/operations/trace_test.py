@@ -10,7 +10,7 @@ from testing.wait import wait_until
 
 
 def lines_of(server, trace):
-    """The texts of RAFT.TRACE."""
+    """Returns the lines of RAFT.TRACE."""
     with server.client() as client:
         return [entry[5].decode() for entry in client.command("RAFT.TRACE", trace)]
 

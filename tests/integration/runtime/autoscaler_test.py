@@ -27,7 +27,7 @@ class Talker:
         self.rounds = 0
 
     def next_round(self):
-        """A pipeline of reads and writes of its own keys, sometimes with something slow in it."""
+        """Builds a pipeline of reads and writes on this client's keys, sometimes with a slow command."""
         commands, replies = [], []
         for _ in range(self.random.randint(1, 40)):
             self.counter += 1
@@ -55,7 +55,7 @@ class Talker:
         self.rounds += 1
 
     def send_some(self):
-        # Cut anywhere, so that a move finds half a command.
+        # Splits at a random byte, so that a move between loops meets half a command.
         size = min(len(self.to_send), self.random.choice((7, 500, 1 << 16)))
         with contextlib.suppress(BlockingIOError):
             self.to_send = self.to_send[self.sock.send(self.to_send[:size]):]
@@ -143,7 +143,7 @@ def loops_are(client, count):
 
 
 def victims_are_killed(server, control, rounds):
-    """Clients that wait for nothing, die by CLIENT KILL, and nobody else does."""
+    """Checks that CLIENT KILL closes idle clients, and only those that it names."""
     for _ in range(rounds):
         with server.client() as victim:
             victim_id = victim.command("CLIENT", "ID")
@@ -155,7 +155,7 @@ def victims_are_killed(server, control, rounds):
 
 
 def test_loops_come_and_go_under_pipelines(start_node, clients=300, swings=12):
-    """Loops grow and shrink between 1 and 4: every reply right, in order, and nobody is dropped."""
+    """The pool swings between 1 and 4 loops. All replies are correct and in order, and no client is dropped."""
     options = {"runtime.priority.queue-normal": 16, "runtime.priority.queue-low": 16, "raft.fsync": "no"}
     node = start_node(options)
     control = node.client()
@@ -187,7 +187,7 @@ def test_loops_come_and_go_under_pipelines(start_node, clients=300, swings=12):
 
 
 def test_paused_clients_wait_and_move(node):
-    """CLIENT PAUSE: those that wait are counted as blocked, move between loops, and go on after it."""
+    """Clients that wait in CLIENT PAUSE count as blocked, move between loops, and continue afterwards."""
     control = node.client()
     waiting = [node.client() for _ in range(20)]
     assert control.command("CLIENT", "PAUSE", 600000, "WRITE") == "OK"
@@ -197,7 +197,7 @@ def test_paused_clients_wait_and_move(node):
     for count in (4, 1):
         set_loops(control, count)
         wait_until(f"{count} loops", lambda: loops_are(control, count), 30, 0.02)
-        # One that is between two loops waits in neither.
+        # A client in transit between two loops is counted in neither.
         wait_until("all wait again", lambda: info(control, "clients")["blocked_clients"] == "20")
     killed = waiting.pop()
     address = "{}:{}".format(*killed.sock.getsockname())
@@ -212,7 +212,7 @@ def test_paused_clients_wait_and_move(node):
 
 @contextlib.contextmanager
 def flood(server, clients=24):
-    """Clients that do nothing but sleep on a worker: more workers help however few cores there are."""
+    """Clients that only sleep on a worker, so that more workers help on any number of cores."""
     stop = threading.Event()
 
     def sleep_on():
@@ -249,7 +249,7 @@ def test_workers_follow_the_queue(start_node):
 
 
 def test_a_failed_growth_is_reverted(start_node):
-    """What a growth must bring is set so high that none does: it is undone, and not tried again soon."""
+    """The required gain is unreachable, so each growth is reverted, and not retried soon."""
     vain = {"runtime.storage-threads-min": 2, "runtime.scaling.min-gain-percent": 100}
     node = start_node(FLOOD_OPTIONS | vain)
     control = node.client()
@@ -262,7 +262,7 @@ def test_a_failed_growth_is_reverted(start_node):
 
 
 def test_one_long_task_holds_up_nobody(node, client):
-    """MIGRATE waits for a server that does not answer, and takes the only worker with it."""
+    """MIGRATE occupies the only worker while it waits for a server that does not answer."""
     other = node.client()
     with socket.create_server(("127.0.0.1", 0)) as silent:
         client.pipeline([("SET", "a", 1), ("SET", "b", 1)])

@@ -17,7 +17,7 @@ BREAKER = {
     "runtime.breaker.timeout-normal-ms": 60000, "runtime.breaker.queue-deadline-normal-ms": 60000,
     "runtime.breaker.timeout-low-ms": 60000, "runtime.breaker.queue-deadline-low-ms": 60000,
 }
-# What forty floods may cost, which ask for far more than that, with room for the tables of a sanitizer.
+# The memory that forty floods may use. They request far more. This includes room for a sanitizer's tables.
 FLAT_BYTES = 600 << 20
 
 
@@ -31,7 +31,7 @@ def states(client):
 
 
 def transitions(client):
-    """The transitions in the order in which they came: (level, from, to, cause)."""
+    """Returns the transitions in order, as (level, from, to, cause)."""
     figures = runtime(client)
     lines = [figures[f"breaker_transition_{i}"] for i in range(12) if f"breaker_transition_{i}" in figures]
     fields = [dict(part.split("=") for part in line.split(",")) for line in reversed(lines)]
@@ -49,7 +49,7 @@ def refused(reply, level):
 
 
 class Load:
-    """Clients of one level that write as fast as they are answered, and count what they are told."""
+    """Clients of one level that write as fast as possible, and count their replies by kind."""
 
     def __init__(self, server, level, clients):
         self.level = level
@@ -69,7 +69,7 @@ class Load:
                     self.acked += 1
                 elif refused(reply, self.level):
                     self.refusals += 1
-                    time.sleep(0.02)  # as a client that was told to come again later
+                    time.sleep(0.02)  # Backs off, as a client should after this error.
                 else:
                     self.strange.append(reply)
 
@@ -90,8 +90,9 @@ def under_load(server, **clients):
 
 
 def test_a_slow_disk_opens_breakers_from_low_upward(start_node):
-    """Storage grows in vain and is taken back, Low opens without the levels above it, then Normal opens,
-    High and the operator go on, and when the disk is well again all closes by itself."""
+    """The storage pool grows without gain and shrinks again. Low opens first and then Normal, while High and the
+    operator continue. All breakers close once the disk recovers.
+    """
     # Each threshold is out of reach until its step, so that a busy machine cannot change the order.
     options = BREAKER | FAULTS | {
         "runtime.breaker.window-ms": 1000,
@@ -130,12 +131,12 @@ def test_a_slow_disk_opens_breakers_from_low_upward(start_node):
         wait_until("low and normal are refused",
                    lambda: loads["low"].refusals > 0 and loads["normal"].refusals > 0, 60)
 
-        # High goes on, and with it what is Critical: its writes are committed and applied.
+        # High continues, and so does Critical work: its writes are committed and applied.
         acked = loads["high"].acked
         wait_until("high writes go on", lambda: loads["high"].acked > acked + 3)
         assert int(info(operator, "raft")["raft_applied_index"]) > applied
         assert loads["high"].refusals == 0 and states(operator)[0] == "closed"
-        # An operator whose own level is open gets in and does what he must.
+        # An operator can connect and act although the breaker of that level is open.
         with at_priority(node, "low") as low:
             wait_until("low refuses", lambda: refused(low.command("GET", "k"), "low"))
             assert low.command("PING") == "PONG"
@@ -156,7 +157,7 @@ def test_a_slow_disk_opens_breakers_from_low_upward(start_node):
 
 
 def open_low(server, operator):
-    """Eight connections whose commands took too long: Low has a small time-out for it."""
+    """Opens Low with eight connections whose commands exceed a small timeout."""
     assert operator.command("CONFIG", "SET", "runtime.breaker.timeout-low-ms", 1) == "OK"
     assert operator.command("FAULT.INJECT", "slow-disk", 100)
     clients = [at_priority(server, "low") for _ in range(10)]
@@ -173,8 +174,9 @@ def open_low(server, operator):
 
 
 def test_an_open_breaker_refuses_data_commands_only(start_node):
-    """An open level: clear errors at once, never executed, EXEC aborts; connections are served; others
-    do not notice; and CONFIG SET closes it."""
+    """An open level refuses data commands at once without running them, and aborts EXEC. Connection commands and other
+    levels still work, and CONFIG SET closes the breaker.
+    """
     options = BREAKER | FAULTS | {"runtime.breaker.open-ms": 3600000}
     node = start_node(options)
     operator = node.client()
@@ -212,8 +214,8 @@ def test_an_open_breaker_refuses_data_commands_only(start_node):
 
 @pytest.mark.slow
 def test_intentional_waits_are_not_failures(start_node):
-    """WAIT, DEBUG SLEEP and CLIENT PAUSE take longer than any time-out, and no breaker minds."""
-    # The writes beside them are to take far less than the limits, and the three far more.
+    """WAIT, DEBUG SLEEP and CLIENT PAUSE exceed every timeout, and open no breaker."""
+    # The concurrent writes must stay far below the limits, and the three commands far above them.
     options = BREAKER | {"runtime.breaker.timeout-normal-ms": 500, "runtime.breaker.queue-deadline-normal-ms": 500,
                          "runtime.breaker.min-failures": 1, "raft.fsync": "no"}
     node = start_node(options)
@@ -224,7 +226,7 @@ def test_intentional_waits_are_not_failures(start_node):
         client.send(encode("SET", "k", 1) + encode("WAIT", 1, 1500))
     for client in clients:
         assert [client.read(), client.read()] == ["OK", 0]
-    for client in clients:  # one after the other: who waits for another's sleep is a failure
+    for client in clients:  # One at a time, because waiting for another client's sleep would count as a failure.
         assert client.pipeline([("SET", "k", 1), ("DEBUG", "SLEEP", 1.5)]) == ["OK", "OK"]
     assert operator.command("CLIENT", "PAUSE", 1500, "WRITE") == "OK"
     for client in clients:
@@ -238,7 +240,7 @@ def test_intentional_waits_are_not_failures(start_node):
 
 
 def test_missed_queue_deadlines_open_the_breaker(start_node):
-    """Low work that waits for a busy worker beyond its deadline opens Low; it is answered nevertheless."""
+    """Low work that misses its deadline while it waits for a busy worker opens Low, but is still answered."""
     options = BREAKER | {"runtime.breaker.queue-deadline-low-ms": 100, "runtime.storage-threads-max": 1}
     node = start_node(options)
     operator = node.client()
@@ -272,7 +274,7 @@ def test_failures_of_high_open_all(start_node):
         assert transitions(operator)[:3] == [("high", "closed", "open", "failures"),
                                              ("normal", "closed", "open", "level-above"),
                                              ("low", "closed", "open", "level-above")], transitions(operator)
-        # The operator gets in, sees it, and ends it.
+        # The operator can connect, see the state, and end it.
         assert operator.command("FAULT.CLEAR") == 1
         assert operator.command("CONFIG", "SET", "runtime.breaker.enabled", "no") == "OK"
         assert states(operator) == ("closed",) * 3
@@ -313,13 +315,12 @@ class Repeater:
 
 @pytest.mark.slow
 def test_weights_starve_nobody(start_node):
-    """One worker and more High work than it can do: Low gets next to nothing, and its share as soon as
-    CONFIG SET says weighted."""
+    """With one worker and too much High work, Low gets almost nothing until the policy is set to weighted."""
     options = {"runtime.storage-threads-max": 1, "raft.fsync": "no"}
     node = start_node(options)
     operator = node.client()
     operator.command("CLIENT", "PRIORITY", "high")
-    # What stands in the queues lasts while this process, which has to fill them, is not on a processor.
+    # The queued work must last while this process, which refills the queues, is descheduled.
     sleep = ("DEBUG", "SLEEP", "0.004")
     high, low = Repeater(node, "high", 48, sleep), Repeater(node, "low", 48, sleep)
 
@@ -336,12 +337,12 @@ def test_weights_starve_nobody(start_node):
     even = share_of_low()
     high.finish()
     low.finish()
-    # By weight a third, and then as much.
+    # First a third by weight, and then an equal share.
     assert strict < 0.1 < 0.2 < weighted < 0.6 < even, (strict, weighted, even)
 
 
 def test_backpressure_is_reported(start_node):
-    """A level that is made short at run time fills up: sockets are paused, and what that costs shows."""
+    """A queue that is shortened at run time fills up. Sockets are paused, and the statistics show it."""
     options = {"runtime.storage-threads-max": 1, "raft.fsync": "no", "runtime.breaker.enabled": "no"}
     node = start_node(options)
     operator = node.client()
@@ -369,8 +370,7 @@ def test_backpressure_is_reported(start_node):
 
 
 def test_user_priority_overrides_command_priority(start_node):
-    """user-priorities: what the user sends runs at that level, a high command too; CLIENT PRIORITY is
-    still the connection's own choice."""
+    """user-priorities sets the level of all the user's commands, even high ones. CLIENT PRIORITY still overrides it."""
     node = start_node({"runtime.priority.high-commands": "get"})
     operator = node.client()
     operator.command("CLIENT", "PRIORITY", "normal")
@@ -400,7 +400,7 @@ def test_user_priority_overrides_command_priority(start_node):
 
 @pytest.mark.slow
 def test_memory_stays_flat(start_node):
-    """Clients that send as much as they can and read nothing, on a disk that takes next to nothing."""
+    """Clients send as much as they can and read nothing, while the disk is very slow."""
     node = start_node(FAULTS)
     operator = node.client()
     assert operator.command("FAULT.INJECT", "slow-disk", 300)
@@ -410,7 +410,7 @@ def test_memory_stays_flat(start_node):
     offsets = dict.fromkeys(floods, 0)
 
     def send_more(flood):
-        """Continues behind a partial send, so that the stream stays valid and reaches its GETs."""
+        """Continues after a partial send, so that the stream stays valid and reaches its GETs."""
         count = flood.sock.send(memoryview(raw)[offsets[flood]:])
         offsets[flood] = (offsets[flood] + count) % len(raw)
         return count
@@ -433,7 +433,7 @@ def test_memory_stays_flat(start_node):
     assert operator.command("FAULT.CLEAR") == 1
 
     def told_apart():
-        for flood in floods:  # until the kernel takes no more of their replies
+        for flood in floods:  # Until the kernel's buffers for their replies are full.
             with contextlib.suppress(BlockingIOError):
                 send_more(flood)
         return int(runtime(operator)["unread_replies_clients"]) > 0

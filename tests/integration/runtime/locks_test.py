@@ -1,7 +1,7 @@
-"""Tests of long readers: what must go on while one of them holds the whole keyspace.
+"""Checks which work continues while a long reader holds the whole keyspace.
 
-DEBUG HOLD-STRIPES is the long reader; it ends when the test says so, never by the clock: whatever is
-answered before RELEASE-STRIPES was answered beside it.
+DEBUG HOLD-STRIPES is the long reader, and it ends only when the test says so. So any reply that arrives before
+RELEASE-STRIPES was sent while the stripes were held.
 """
 import threading
 
@@ -11,7 +11,7 @@ from testing.resp import RespError, encode, info, unanswered
 from testing.server import FIXED_POOLS
 from testing.wait import wait_until
 
-FOREVER = 600  # seconds; no test comes near
+FOREVER = 600  # Seconds. No test takes that long.
 
 
 class Holder:
@@ -45,7 +45,7 @@ def test_readers_go_on_beside_a_waiting_write(start_node):
     node = start_node(FIXED_POOLS)
     setup = node.client()
     writer = node.client()
-    keys = [f"k{i}" for i in range(300)]  # every stripe has some
+    keys = [f"k{i}" for i in range(300)]  # Every stripe gets some keys.
     assert setup.pipeline([("SET", key, "old") for key in keys]) == ["OK"] * len(keys)
     with Holder(node) as holder:
         writer.send(b"".join(encode("SET", key, "new") for key in keys))
@@ -64,7 +64,7 @@ def test_readers_go_on_beside_a_waiting_write(start_node):
 
 
 def test_a_batch_resumes_where_a_lock_stopped_it(start_node):
-    """Entries stop at any request that meets the reader's stripe: each takes effect once, in its order."""
+    """Applying stops at any request that needs the reader's stripe. Each request takes effect once, and in order."""
     batch = [("INCR", "{w}n"), ("GET", "{w}n"), ("INCR", "{held}n"), ("GET", "{held}n"), ("APPEND", "{w}s", "ab"),
              ("PING",), ("MULTI",), ("INCR", "{w}n"), ("INCR", "{held}m"), ("GET", "{w}n"), ("EXEC",),
              ("STRLEN", "{w}s"), ("SET", "{held}g", "w"), ("MGET", "{w}n", "{held}m")]
@@ -86,7 +86,7 @@ def test_a_batch_resumes_where_a_lock_stopped_it(start_node):
             assert got == want, (got, want)
         for writer in writers.values():
             writer.close()
-        with node.client() as client:  # a checkpoint that was due meanwhile holds whole entries only
+        with node.client() as client:  # A checkpoint that became due meanwhile contains only whole entries.
             wait_until("no checkpoint runs", lambda: info(client, "raft")["raft_checkpoint_running"] == "no")
             digest = client.command("DEBUG", "DIGEST")
         node.kill()
@@ -96,7 +96,7 @@ def test_a_batch_resumes_where_a_lock_stopped_it(start_node):
 
 
 def test_checkpoints_and_expiry_do_not_block_the_network_loop(start_node):
-    """A checkpoint that is due, and keys whose time has come, need the stripes too: the loop goes on."""
+    """A due checkpoint and expired keys also need the stripes, but the loop keeps running."""
     args = {**FIXED_POOLS, "raft.snapshot-entries": 5}
     node = start_node(args)
     setup = node.client()
@@ -115,7 +115,7 @@ def test_checkpoints_and_expiry_do_not_block_the_network_loop(start_node):
 
 @pytest.mark.slow
 def test_writes_stay_ordered_beside_long_readers(start_node):
-    """Writers that count, and readers that see their counts only grow, while readers come and go."""
+    """Writers increment counters, and readers must never see one decrease, while long readers come and go."""
 
     def count(node, who):
         with node.client() as client:
@@ -135,7 +135,7 @@ def test_writes_stay_ordered_beside_long_readers(start_node):
 
 
 def test_large_values_are_freed_in_the_background(client):
-    """Whichever command drops it: what is large is handed over, and the count comes back to zero."""
+    """Every command that drops a large value hands it to the reaper, whose count returns to zero."""
     fields = [v for i in range(2000) for v in (f"f{i}", "v")]
     dropping = [("DEL", "a"), ("UNLINK", "a"), ("SET", "a", "small"), ("RENAME", "b", "a"), ("PEXPIRE", "a", -1)]
     done = 0

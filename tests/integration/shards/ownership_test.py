@@ -169,7 +169,7 @@ def test_waiting_commands_run_after_an_abort(shards):
     assert shards.command("GET", "{m}k") == b"v"
 
 
-def test_writes_that_are_logged_behind_the_freeze_have_no_effect(shards):
+def test_writes_that_are_logged_after_the_freeze_have_no_effect(shards):
     source, target = shards.leader(0), shards.leader(1)
     moved = moved_to(target)
     begin_migration(shards, "copying")

@@ -153,7 +153,7 @@ def test_clients_that_follow_the_tips_get_no_errors(start_shards):
     assert (len(user["passwords"]), len(user["selectors"])) == (1, 1)
 
 
-def test_shards_that_are_down(start_shards):
+def test_changes_while_shards_are_down(start_shards):
     shards = start_shards(shards=3, balanced=False)
     first, second, third = shards.servers
     assert second.command("FUNCTION", "LOAD", library("one")) == b"one"

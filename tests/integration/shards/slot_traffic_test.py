@@ -5,7 +5,7 @@ from testing.shards import key_slot
 SLOT = key_slot("b")
 OPTION = ("CONFIG", "SET", "cluster-slot-stats-enabled")
 
-# These are commands with their bytes in and out. Valkey 9.1 counts the same for those that are not marked.
+# Commands with their bytes in and out. Valkey 9.1 counts the same for those that are not marked.
 TRAFFIC = [
     (["SET b v"], 27, 5),
     (["GET b"], 20, 7),

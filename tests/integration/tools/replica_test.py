@@ -1,4 +1,4 @@
-"""A redis-server and redis-cli replicate from Kiwi: they get all data, and every change behind them."""
+"""A redis-server and redis-cli replicate from Kiwi. They get all data, and then every change."""
 import pathlib
 import random
 import socket
@@ -18,7 +18,7 @@ from testing.wait import join_all, wait_until
 
 
 def expect_equal(server, replica):
-    """The last command that comes arrives last."""
+    """Compares the data once the replica has a final write, and so all earlier ones."""
     with server.client() as client, replica.client() as redis:
         client.command("SET", "last", client.command("TIME")[1])
         last = client.command("GET", "last")
@@ -41,7 +41,7 @@ def test_a_redis_server_follows(node, start_reference):
             random_commands(client, generator, 100)
         expect_equal(node, replica)
         assert redis.command("FUNCTION", "LIST"), "functions come along"
-        # Who leaves takes all data along.
+        # A replica that leaves keeps all data.
         assert redis.command("REPLICAOF", "NO", "ONE") == "OK"
         assert redis.command("FCALL", "answer", 0) == 42
         assert redis.command("SET", "own", "write") == "OK"
@@ -79,7 +79,7 @@ def test_a_replica_attaches_during_writes(cluster, start_reference):
 
 
 def synchronizations(client):
-    """How many were full, partial, and refused to be partial."""
+    """Returns the numbers of full syncs, partial syncs and refused partial syncs."""
     stats = info(client, "stats")
     return tuple(int(stats[name]) for name in ("sync_full", "sync_partial_ok", "sync_partial_err"))
 
@@ -127,7 +127,7 @@ def test_a_replica_resumes_with_a_partial_sync(node, start_reference, client):
 
 
 class Follower(Client):
-    """A client that replicates. Behind the answer, and the data if there are any, it reads the stream."""
+    """A client that replicates. After the reply and any RDB file, it reads the stream."""
 
     def __init__(self, server, stream, offset, version="8.1.1"):
         super().__init__(server.port, timeout=30)
