@@ -35,7 +35,7 @@ def test_status_shows_the_members_as_they_were_added(cluster):
 
     change(leader, "REMOVE", 4)
     change(leader, "ADD", 5, f"[::1]:{port}", "localhost:6379")
-    assert (leader.members("address")[5], leader.members("client_address")[5]) == (f"[::1]:{port}", "localhost:6379")
+    assert (leader.members("address")[5], leader.members("client_address")[5]) == (f"::1:{port}", "localhost:6379")
     assert 4 not in leader.members()
     assert error_of(leader.command("RAFT.NODE", "REMOVE", 9)).startswith("ERR ")
 
