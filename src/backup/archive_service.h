@@ -1,5 +1,5 @@
-// Serves committed entries to `kiwi-ctl archive`, and remembers the archiver's position and when this node last served a
-// backup. The file `backup-mark` keeps both across restarts, so that a dead archiver stays visible.
+// Serves committed entries to `kiwi-ctl archive`, and remembers the archiver's position and the time of this node's
+// last backup. The file `backup-mark` keeps both across restarts, so that a dead archiver stays visible.
 #pragma once
 
 #include <atomic>

@@ -21,7 +21,7 @@ class Writer {
 
   const Manifest& manifest() const { return manifest_; }
 
-  // Binds the archive to `group`, if it is not bound yet. The files of an earlier generation move to a subfolder; the next
+  // Binds the archive to `group` if necessary. The files of an earlier generation move to a subfolder; the next
   // call completes a move that a crash has interrupted. Returns kConfig for another cluster or shard, and kBusy for a
   // generation that has ended.
   Status Follow(const raft::Membership& group);

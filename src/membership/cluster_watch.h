@@ -70,8 +70,8 @@ class ClusterWatch {
 // Disconnects passive clients when this node has lost contact with its cluster.
 //
 // Subscribers, Redis replicas, and tracking or blocked clients send no request that could fail. They would miss
-// messages and jobs, and serve stale caches forever. The watch disconnects them, so that they drop their caches and look
-// for another node. It also tells the circuit breaker whenever there is no leader.
+// messages and jobs, and serve stale caches forever. The watch disconnects them, so that they drop their caches and
+// look for another node. It also tells the circuit breaker whenever there is no leader.
 //
 // The class is not thread-safe.
 class IsolationWatch {

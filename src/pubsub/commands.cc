@@ -1,4 +1,4 @@
-// The commands for channels: SUBSCRIBE, PUBLISH and their variants, and PUBSUB. MONITOR is here because it also subscribes.
+// SUBSCRIBE, PUBLISH and their variants, PUBSUB, and MONITOR, which is a subscription too.
 #include <array>
 #include <string>
 

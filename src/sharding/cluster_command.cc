@@ -1,5 +1,5 @@
 // CLUSTER and related commands: each Raft cluster looks like one shard of a Redis Cluster. The topology follows from
-// the Raft memberships and the directory of shards, so subcommands that would change it name the command to use instead.
+// the Raft memberships and the directory of shards, so subcommands that would change it name their replacement.
 
 #include <algorithm>
 #include <cstdint>

@@ -120,8 +120,8 @@ class DirectoryService {
   // Answers from memory, and never waits.
   KnownShards Describe();
   // Has the first shard's leader carry out the order for the client that this thread serves, and returns the number of
-  // an added shard. It blocks, so a net loop must not call it. After kBusy, the order may have taken effect and should be
-  // repeated; other errors are final.
+  // an added shard. It blocks, so a net loop must not call it. After kBusy, the order may have taken effect and
+  // should be repeated; other errors are final.
   Result<ShardId> Order(const ShardOrder& order);
 
  private:
