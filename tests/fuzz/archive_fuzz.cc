@@ -11,7 +11,7 @@
 
 namespace {
 
-namespace archive = kiwi::archive;
+namespace backup = kiwi::backup;
 
 void FuzzManifest(std::string_view bytes) {
   const auto manifest = backup::DecodeManifest(bytes);
