@@ -152,7 +152,7 @@ class InternalWrite final : public raft::Proposal {
 
 // Proposes a write and blocks until it has a result. Do not call this on a net loop. A thread that
 // holds stripe locks gets an error. In a sharded cluster, a client's change of users, functions or
-// settings goes to the first shard instead (commands/core/shared_view.h).
+// settings goes to the first shard instead (commands/core/server_view.h).
 WriteResult ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std::string>& args);
 // Runs ExecuteInternalWrite in database 0. Any error becomes kUnavailable, without its "ERR ".
 Status ExecuteInternalChange(raft::Node& node, const std::vector<std::string>& args);

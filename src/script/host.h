@@ -1,4 +1,4 @@
-// The interface through which a script reaches the server. Implemented in commands/scripting.
+// The interface through which a script reaches the server. Implemented in src/scripting.
 #pragma once
 
 #include <cstdint>
