@@ -1,0 +1,249 @@
+#include "ctl/import/held_expiry.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/numbers.h"
+#include "base/text.h"
+#include "ctl/import/key_state.h"
+
+namespace kiwi::ctl {
+namespace {
+
+// The sum of both is exact as a double, which scripts use. The shift is no round number, so that
+// nobody's "forever" looks like a held time.
+constexpr int64_t kHeldMs = 173'000'000'000'000;
+constexpr int64_t kHoldableMs = 10'000'000'000'000;
+
+// Both scripts take kHeldMs and kHoldableMs as their first arguments.
+constexpr char kReleasedLua[] =
+    "local function released(at) "
+    "  at = at - ARGV[1] "
+    "  return at >= 0 and at < tonumber(ARGV[2]) and string.format('%.0f', at) "
+    "end "
+    "local count = 0 ";
+// Returns the number of released keys, and the keys that are hashes if ARGV[3] is 1.
+constexpr char kReleaseKeysLua[] =
+    "local hashes = {} "
+    "for _, key in ipairs(KEYS) do "
+    "  local at = released(redis.call('PEXPIRETIME', key)) "
+    "  if at then count = count + redis.call('PEXPIREAT', key, at) end "
+    "  if ARGV[3] == '1' and redis.call('TYPE', key).ok == 'hash' then hashes[#hashes + 1] = key "
+    "end "
+    "end "
+    "return {count, hashes}";
+// Releases the fields at the cursor ARGV[3]. Returns their number and the next cursor.
+constexpr char kReleaseFieldsLua[] =
+    "if redis.call('TYPE', KEYS[1]).ok ~= 'hash' then return {0, '0'} end "
+    "local page = redis.call('HSCAN', KEYS[1], ARGV[3], 'COUNT', 500, 'NOVALUES') "
+    "for i = 1, #page[2] do "
+    "  local at = released(redis.call('HPEXPIRETIME', KEYS[1], 'FIELDS', 1, page[2][i])[1]) "
+    "  if at then "
+    "    redis.call('HPEXPIREAT', KEYS[1], at, 'FIELDS', 1, page[2][i]) "
+    "    count = count + 1 "
+    "  end "
+    "end "
+    "return {count, page[1]}";
+
+// How a command says when a key expires.
+enum class Unit : uint8_t { kSeconds, kMs, kUnixSeconds, kUnixMs };
+
+// The time as Unix time in milliseconds, held. What is not a time stays, for the server to refuse.
+void Hold(int64_t now_ms, Unit unit, std::string* text) {
+  int64_t time = 0;
+  if (!ParseInt64(*text, &time)) return;
+  const bool relative = unit == Unit::kSeconds || unit == Unit::kMs;
+  const int64_t scale = unit == Unit::kSeconds || unit == Unit::kUnixSeconds ? 1000 : 1;
+  int64_t at_ms = 0;
+  if (__builtin_mul_overflow(time, scale, &at_ms) ||
+      __builtin_add_overflow(at_ms, relative ? now_ms : 0, &at_ms)) {
+    return;
+  }
+  *text = std::to_string(HeldTime(at_ms));
+}
+
+struct ExpiringCommand {
+  const char* name;
+  Unit unit;
+};
+constexpr ExpiringCommand kExpire[] = {
+    {"expire", Unit::kSeconds},
+    {"pexpire", Unit::kMs},
+    {"expireat", Unit::kUnixSeconds},
+    {"pexpireat", Unit::kUnixMs},
+};
+constexpr ExpiringCommand kExpireFields[] = {
+    {"hexpire", Unit::kSeconds},
+    {"hpexpire", Unit::kMs},
+    {"hexpireat", Unit::kUnixSeconds},
+    {"hpexpireat", Unit::kUnixMs},
+};
+constexpr ExpiringCommand kSetWithTime[] = {
+    {"setex", Unit::kSeconds},
+    {"psetex", Unit::kMs},
+};
+constexpr ExpiringCommand kSetOptions[] = {
+    {"ex", Unit::kSeconds},
+    {"px", Unit::kMs},
+    {"exat", Unit::kUnixSeconds},
+    {"pxat", Unit::kUnixMs},
+};
+
+template <size_t N>
+const ExpiringCommand* Find(const ExpiringCommand (&rows)[N], const std::string& name) {
+  const auto* const row =
+      std::find_if(std::begin(rows), std::end(rows),
+                   [&](const ExpiringCommand& r) { return EqualsLower(name, r.name); });
+  return row == std::end(rows) ? nullptr : row;
+}
+
+// RESTORE key ttl payload [REPLACE] [ABSTTL] …
+void HoldRestore(int64_t now_ms, Command* command) {
+  HoldFieldExpiries(&(*command)[3]);
+  const bool absolute =
+      std::any_of(command->begin() + 4, command->end(),
+                  [](const std::string& option) { return EqualsLower(option, "absttl"); });
+  if ((*command)[2] == "0") return;
+  Hold(now_ms, absolute ? Unit::kUnixMs : Unit::kMs, &(*command)[2]);
+  if (!absolute) command->emplace_back("ABSTTL");
+}
+
+// Returns where the options begin among which EX or its relatives may stand, or 0.
+size_t FirstOption(const Command& args) {
+  if (EqualsLower(args[0], "set")) return 3;
+  if (EqualsLower(args[0], "hsetex") || EqualsLower(args[0], "hgetex")) return 2;
+  uint64_t keys = 0;
+  if (EqualsLower(args[0], "msetex") && ParseUint64(args[1], &keys) && keys < args.size()) {
+    return 2 + 2 * keys;
+  }
+  return 0;
+}
+
+void HoldOptions(int64_t now_ms, size_t first, Command* command) {
+  Command& args = *command;
+  for (size_t i = first; i + 1 < args.size() && !EqualsLower(args[i], "fields"); ++i) {
+    if (const auto* row = Find(kSetOptions, args[i]); row != nullptr) {
+      args[i] = "PXAT";
+      Hold(now_ms, row->unit, &args[++i]);
+    }
+  }
+}
+
+Command ReleaseCall(const char* script, const std::vector<std::string>& keys, std::string last) {
+  Command call = {"EVAL", std::string(kReleasedLua) + script, std::to_string(keys.size())};
+  call.insert(call.end(), keys.begin(), keys.end());
+  call.insert(call.end(), {std::to_string(kHeldMs), std::to_string(kHoldableMs), std::move(last)});
+  return call;
+}
+
+// A Releaser releases the times in one database.
+class Releaser {
+ public:
+  Releaser(Queryable* kiwi, uint64_t db, bool fields) : kiwi_(kiwi), db_(db), fields_(fields) {}
+
+  Status ReleaseKeys(const std::vector<std::string>& keys) {
+    const std::string fields = fields_ ? "1" : "0";
+    KIWI_ASSIGN_OR_RETURN(Replies replies,
+                          kiwi_->AskAll(db_, {ReleaseCall(kReleaseKeysLua, keys, fields)}));
+    if (replies[0].text.starts_with("CROSSSLOT")) {  // Kiwi runs with cluster-enabled.
+      std::vector<Command> calls;
+      calls.reserve(keys.size());
+      for (const std::string& key : keys)
+        calls.push_back(ReleaseCall(kReleaseKeysLua, {key}, fields));
+      KIWI_ASSIGN_OR_RETURN(replies, kiwi_->AskAll(db_, calls));
+    }
+    std::vector<Command> calls;
+    for (const client::Value& reply : replies) {
+      KIWI_RETURN_IF_ERROR(Count(reply));
+      for (const client::Value& hash : reply.items[1].items) {
+        calls.push_back(ReleaseCall(kReleaseFieldsLua, {hash.text}, "0"));
+      }
+    }
+    return ReleaseFields(std::move(calls));
+  }
+
+  uint64_t released() const { return released_; }
+
+ private:
+  // Repeats each call with the next cursor until its hash is done.
+  Status ReleaseFields(std::vector<Command> calls) {
+    while (!calls.empty()) {
+      KIWI_ASSIGN_OR_RETURN(const Replies replies, kiwi_->AskAll(db_, calls));
+      for (size_t i = 0; i < calls.size(); ++i) {
+        KIWI_RETURN_IF_ERROR(Count(replies[i]));
+        calls[i].back() = replies[i].items[1].text;
+      }
+      std::erase_if(calls, [](const Command& call) { return call.back() == "0"; });
+    }
+    return {};
+  }
+
+  Status Count(const client::Value& reply) {
+    if (reply.items.size() != 2) {
+      return {StatusCode::kInvalidArgument, "EVAL was refused: " + reply.text};
+    }
+    released_ += static_cast<uint64_t>(reply.items[0].number());
+    return {};
+  }
+
+  Queryable* const kiwi_;
+  const uint64_t db_;
+  const bool fields_;
+  uint64_t released_ = 0;
+};
+
+Status ReleasePart(Queryable* kiwi, Queryable* part, uint64_t* released) {
+  KIWI_ASSIGN_OR_RETURN(const client::Value info, part->Ask(0, {"INFO", "keyspace"}));
+  if (info.error) return {StatusCode::kInvalidArgument, "INFO was refused: " + info.text};
+  for (const auto& [db, count] : KeysByDatabase(info.text)) {
+    const std::string line = InfoField(info.text, "db" + std::to_string(db));
+    const bool fields = line.find("keys_with_volatile_items=") != std::string::npos &&
+                        line.find("keys_with_volatile_items=0") == std::string::npos;
+    Releaser releaser(kiwi, db, fields);
+    KIWI_RETURN_IF_ERROR(
+        part->Scan(db, [&releaser](const auto& keys) { return releaser.ReleaseKeys(keys); }));
+    *released += releaser.released();
+  }
+  return {};
+}
+
+}  // namespace
+
+int64_t HeldTime(int64_t at_ms) {
+  return at_ms >= 0 && at_ms < kHoldableMs ? at_ms + kHeldMs : at_ms;
+}
+
+int64_t ReleasedTime(int64_t at_ms) {
+  return at_ms >= kHeldMs && at_ms < kHeldMs + kHoldableMs ? at_ms - kHeldMs : at_ms;
+}
+
+void HoldExpiry(int64_t now_ms, Command* command) {
+  Command& args = *command;
+  if (args.size() < 3) return;
+  if (const auto* row = Find(kExpire, args[0]); row != nullptr) {
+    Hold(now_ms, row->unit, &args[2]);
+    // The source has checked GT or LT, which would go wrong between a held time and another.
+    args = {"PEXPIREAT", std::move(args[1]), std::move(args[2])};
+  } else if (row = Find(kExpireFields, args[0]); row != nullptr) {
+    Hold(now_ms, row->unit, &args[2]);
+    args[0] = "HPEXPIREAT";
+  } else if (row = Find(kSetWithTime, args[0]); row != nullptr && args.size() == 4) {
+    Hold(now_ms, row->unit, &args[2]);
+    args = {"SET", std::move(args[1]), std::move(args[3]), "PXAT", std::move(args[2])};
+  } else if (const size_t first = FirstOption(args); first != 0) {
+    HoldOptions(now_ms, first, command);
+  } else if (args.size() >= 4 && AsciiLower(args[0]).starts_with("restore")) {
+    HoldRestore(now_ms, command);
+  }
+}
+
+void HoldFieldExpiries(std::string* payload) { ConvertFieldExpiries(HeldTime, payload); }
+
+Result<uint64_t> ReleaseExpiries(Queryable* kiwi) {
+  uint64_t released = 0;
+  KIWI_RETURN_IF_ERROR(
+      kiwi->ForEachPart([&](Queryable* part) { return ReleasePart(kiwi, part, &released); }));
+  return released;
+}
+
+}  // namespace kiwi::ctl

@@ -1,0 +1,107 @@
+#include "ctl/import/import_journal.h"
+
+#include <unistd.h>
+
+#include <algorithm>
+#include <cstdlib>
+
+#include "base/hash.h"
+#include "ctl/output.h"
+#include "storage/fs/filesystem.h"
+
+namespace kiwi::ctl {
+namespace {
+
+// An import can follow for weeks. After this many ids beyond the expected keys (256 MB), the journal
+// ends with kEverything. All data have been copied by then.
+constexpr uint64_t kSpareIds = uint64_t{32} << 20;
+constexpr ImportJournal::Id kEverything = 0;
+
+// No database has these numbers.
+constexpr uint64_t kLibrarySeed = UINT64_MAX;
+constexpr uint64_t kUserSeed = UINT64_MAX - 1;
+
+// Returns an empty path if the environment names no folder.
+std::string StateFolder() {
+  const char* const state = std::getenv("XDG_STATE_HOME");
+  if (state != nullptr && *state != '\0') return std::string(state) + "/kiwi-ctl";
+  const char* const home = std::getenv("HOME");
+  return home != nullptr && *home != '\0' ? std::string(home) + "/.local/state/kiwi-ctl" : "";
+}
+
+}  // namespace
+
+ImportJournal::Id ImportJournal::KeyId(uint64_t db, std::string_view key) {
+  return Hash64(key, db);
+}
+
+ImportJournal::Id ImportJournal::LibraryId(std::string_view code) {
+  return Hash64(code, kLibrarySeed);
+}
+
+ImportJournal::Id ImportJournal::UserId(std::string_view name, std::span<const std::string> rules) {
+  Id id = Hash64(name, kUserSeed);
+  for (const std::string& rule : rules) id = Hash64(rule, id);
+  return id;
+}
+
+void ImportJournal::Open(const std::string& fingerprint, bool resume, uint64_t expected_keys) {
+  room_ = expected_keys + kSpareIds;
+  if (const std::string folder = StateFolder(); !folder.empty()) {
+    (void)storage::CreateDirectories(folder);
+    path_ = folder + "/import-" + fingerprint;
+  }
+  resume ? Load() : Remove();
+  if (resumed()) PrintNote("continuing the import that " + path_ + " records");
+  file_.open(path_, std::ios::binary | std::ios::app);
+  Flush();
+}
+
+void ImportJournal::Load() {
+  std::ifstream in(path_, std::ios::binary | std::ios::ate);
+  if (!in || !storage::IsRegularFile(path_)) return;
+  earlier_.resize(static_cast<size_t>(in.tellg()) / sizeof(Id));
+  const auto bytes = static_cast<off_t>(earlier_.size() * sizeof(Id));
+  // A full disk can leave a part of an id.
+  if (truncate(path_.c_str(), bytes) != 0 ||
+      !in.seekg(0).read(reinterpret_cast<char*>(earlier_.data()), bytes)) {
+    earlier_.clear();
+  }
+  std::ranges::sort(earlier_);
+}
+
+bool ImportJournal::Had(Id id) const { return std::ranges::binary_search(earlier_, id); }
+
+bool ImportJournal::MayHaveHad(uint64_t db, std::string_view key) const {
+  return Had(kEverything) || Had(KeyId(db, key));
+}
+
+void ImportJournal::Add(Id id) {
+  if (room_ == 0) return;
+  if (--room_ == 0) id = kEverything;
+  file_.write(reinterpret_cast<const char*>(&id), sizeof(id));
+}
+
+void ImportJournal::Flush() {
+  if (file_.flush()) return;
+  report_->Warn(
+      "cannot record what has arrived (see XDG_STATE_HOME). If this import is interrupted, the "
+      "next "
+      "one brings back the keys that clients have deleted in Kiwi");
+}
+
+std::string ImportJournal::CutoverPath(const std::string& cluster_id) {
+  const std::string folder = StateFolder();
+  return folder.empty() ? "" : folder + "/cutover-" + cluster_id;
+}
+
+void ImportJournal::RecordCutover(const std::string& cluster_id) {
+  if (std::ofstream(CutoverPath(cluster_id))) return;
+  report_->Warn(
+      "cannot record the cutover (see XDG_STATE_HOME), so a later import with --flush --yes is "
+      "not refused");
+}
+
+void ImportJournal::Remove() { (void)storage::RemoveAll(path_); }
+
+}  // namespace kiwi::ctl

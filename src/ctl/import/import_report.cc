@@ -1,0 +1,34 @@
+#include "ctl/import/import_report.h"
+
+#include "base/split_args.h"
+#include "ctl/output.h"
+
+namespace kiwi::ctl {
+
+std::string KeyName(uint64_t db, std::string_view key) {
+  constexpr size_t kShownBytes = 1000;
+  return "the key " + QuoteArg(key.substr(0, kShownBytes)) +
+         (key.size() > kShownBytes ? "..." : "") + " in database " + std::to_string(db);
+}
+
+void ImportReport::Warn(const std::string& text) {
+  if (warnings_.insert(text).second) PrintNote("warning: " + text);
+}
+
+void ImportReport::Miss(const std::string& what, const std::string& why) {
+  ++missing_;
+  PrintNote("not imported: " + what + ": " + why);
+}
+
+Status ImportReport::Refuse(const std::string& what, const std::string& why) {
+  Miss(what, why);
+  return StopUnlessKeepGoing();
+}
+
+Status ImportReport::StopUnlessKeepGoing() const {
+  if (keep_going_) return {};
+  return {StatusCode::kInvalidArgument,
+          "stopped because of the above; --keep-going leaves out what cannot be imported"};
+}
+
+}  // namespace kiwi::ctl

@@ -1,0 +1,385 @@
+#include "ctl/import/import_server.h"
+
+#include <spdlog/fmt/fmt.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <chrono>
+#include <cstdio>
+#include <set>
+#include <thread>
+#include <utility>
+
+#include "ctl/import/comparison.h"
+#include "ctl/import/cutover_watch.h"
+#include "ctl/output.h"
+
+namespace kiwi::ctl {
+namespace {
+
+std::string AdviceWhenClose(const ImportOptions& options) {
+  if (!options.cutover) return ": clients can move to Kiwi";
+  return options.follow ? fmt::format(": kill -USR1 {} starts the cutover", getpid()) : "";
+}
+
+Status CannotFence(const Status& why) {
+  if (why.ok()) return why;
+  return {why.code(),
+          fmt::format("cannot stop all writes to the source: {}. Correct that, or stop its "
+                      "writers yourself and use --follow instead of --cutover",
+                      why.message())};
+}
+
+}  // namespace
+
+ServerImport::ServerImport(const ImportOptions& options, const SourceAddress& address,
+                           const ImportSignals* signals, ImportTarget* target, ImportReport* report,
+                           Clock* clock)
+    : options_(options),
+      address_(address),
+      signals_(signals),
+      target_(target),
+      report_(report),
+      clock_(clock),
+      source_(address) {}
+
+Status ServerImport::Run() {
+  KIWI_RETURN_IF_ERROR(Check());
+  target_->SetKeepAlive([this] { KeepAlive(); });
+  Status status;
+  for (const Link& link : links_) {
+    if (status.ok()) status = CopyData(link.source);
+  }
+  if (status.ok() && follows()) status = Follow();
+  if (status.ok() && follows()) status = PauseAndCompare();
+  if (status.ok() && !SourceEnded()) status = source_.CheckUnchanged();
+  if (status.ok() && !follows()) {
+    report_->Warn(
+        "nothing was compared, and later writes to the source are missing (see --cutover)");
+  }
+  // Ending the target can take minutes, and only a cutover that may still succeed needs the pause meanwhile.
+  if (!status.ok() || !options_.cutover || !Arrived()) fence_->Release();
+  if (const Status ended = target_->End(); status.ok()) status = ended;
+  if (status.ok() && users_) status = users_->CopyAll();
+  const bool commits = status.ok() && options_.cutover && Arrived();
+  if (commits) status = Commit();
+  target_->SetKeepAlive({});
+  if (commits && status.ok()) {
+    return CutoverWatch(&source_.servers(), &*fence_, report_, clock_)
+        .Run(!options_.no_watch, signals_->stop);
+  }
+  fence_->Release();
+  if (paused_ && options_.cutover) {
+    PrintNote(fmt::format("no cutover: this import's pause of the source ends within {} seconds",
+                          kHoldMs / 1000));
+  }
+  return status;
+}
+
+Status ServerImport::Unpause() {
+  KIWI_RETURN_IF_ERROR(ReadSourceInfo());
+  KIWI_RETURN_IF_ERROR(CheckIsMaster(info_));
+  // A server that cannot be reached must not keep the others paused.
+  const Status found = fence_->Survey(source_.servers());
+  KIWI_RETURN_IF_ERROR(fence_->Lift());
+  KIWI_RETURN_IF_ERROR(found.WithContext("a part of the source may still be paused"));
+  // Sentinels announce themselves only now. The survey ends the delay of their failover.
+  KIWI_RETURN_IF_ERROR(fence_->SurveySentinels());
+  PrintLine("The source takes writes again");
+  return {};
+}
+
+Status ServerImport::ReadSourceInfo() {
+  KIWI_ASSIGN_OR_RETURN(const Value info, source_.Ask(0, {"INFO"}));
+  if (info.text.starts_with("NOAUTH")) {
+    return {StatusCode::kInvalidArgument,
+            "the source needs a password (KIWI_IMPORT_AUTH): " + info.text};
+  }
+  info_ = info.text;
+  in_cluster_ = InfoField(info_, "cluster_enabled") == "1";
+  if (InfoField(info_, "redis_version").empty()) {
+    report_->Warn("the source was not checked, because it refuses INFO: " + info_.substr(0, 200));
+    KIWI_ASSIGN_OR_RETURN(const Value nodes, source_.Ask(0, {"CLUSTER", "NODES"}));
+    in_cluster_ = !nodes.error;
+  }
+  const bool whole = options_.cutover || options_.unpause;
+  fence_.emplace(
+      SourceFence::Options{.is_kiwi = SourceIsKiwi(),
+                           .whole = whole,
+                           .whole_cluster = whole && SourceIsInCluster() && !SourceIsShard(),
+                           .stop = options_.cutover ? &signals_->stop : nullptr},
+      report_);
+  return {};
+}
+
+Status ServerImport::Check() {
+  KIWI_RETURN_IF_ERROR(ReadSourceInfo());
+  const client::ConnectOptions& login = address_.connect;
+  const bool as_default = login.user.empty() || login.user == "default";
+  const std::string password = as_default ? login.password : "";
+  KIWI_RETURN_IF_ERROR(target_->Connect(password));
+  KIWI_RETURN_IF_ERROR(LinkSources());
+  ImportNeeds needs{.replays = follows()};
+  for (const Link& link : links_) {
+    KIWI_ASSIGN_OR_RETURN(const Value own, SourceIsInCluster()
+                                               ? link.source->Ask(0, {"INFO"})
+                                               : Result<Value>(Value{.text = info_}));
+    KIWI_RETURN_IF_ERROR(CheckSource(link.source, own.text));
+    needs.memory_bytes += InfoNumber(own.text, "used_memory_dataset");
+    for (const auto& [db, keys] : KeysByDatabase(own.text)) {
+      needs.databases.insert(db);
+      needs.keys += keys;
+    }
+  }
+  if (options_.cutover) KIWI_RETURN_IF_ERROR(CheckFence());
+  KIWI_RETURN_IF_ERROR(target_->Check(needs));
+  if (SourceIsShard()) {
+    report_->Warn("the source belongs to a cluster; each master needs an import of its own");
+  }
+  if (!options_.skip_users) {
+    users_.emplace(&source_, &target_->pipeline(), &target_->journal(),
+                   UserCopier::Options{.default_password = password,
+                                       .channels_are_open = SourceIsBefore(6, 2)},
+                   report_);
+    KIWI_RETURN_IF_ERROR(users_->Check());
+    if (source_.several()) KIWI_RETURN_IF_ERROR(CheckOtherUsers());
+  }
+  PrintNote("waiting for the source to send about " + std::to_string(needs.keys) + " keys");
+  return {};
+}
+
+Status ServerImport::LinkSources() {
+  if (SourceIsInCluster() && !SourceIsShard())
+    KIWI_RETURN_IF_ERROR(source_.FindMasters(SourceIsKiwi()));
+  for (RedisSource& server : source_.servers()) {
+    Replayer* const replayer = links_.empty() ? &target_->replayer() : target_->AddReplayer();
+    if (!links_.empty()) replayer->SkipFunctions();
+    Follower::Options following{.until_stopped = options_.until_stopped, .stop = &signals_->stop};
+    following.on_second = [this, first = links_.empty()] {
+      return first ? UpdateUsers() : Status();
+    };
+    if (source_.several()) {
+      following.label = server.address().address.ToString() + ": ";
+      server.SetOnWait([this] { KeepAlive(); });
+    } else {
+      following.when_close = AdviceWhenClose(options_);
+    }
+    links_.push_back(
+        {&server, replayer,
+         Follower(&server, &target_->pipeline(), replayer, std::move(following), clock_)});
+  }
+  return {};
+}
+
+Status ServerImport::CheckSource(RedisSource* source, const std::string& info) {
+  const std::string stream = InfoField(info, "master_replid");
+  bool is_target = target_->LeaderHasStream(stream);
+  if (SourceIsKiwi()) {
+    KIWI_ASSIGN_OR_RETURN(const std::string fingerprint, source->RecognizeKiwi());
+    is_target = target_->HasFingerprint(fingerprint);
+  } else if (!is_target && InfoField(info, "role") == "slave") {
+    KIWI_ASSIGN_OR_RETURN(is_target, target_->FollowerHasStream(stream));
+  }
+  if (is_target) {
+    return {StatusCode::kInvalidArgument, "the source is this cluster itself, or a replica of it"};
+  }
+  if (SourceIsKiwi() && follows()) KIWI_RETURN_IF_ERROR(source->MasterOffset().status());
+  return CheckIsMaster(info);
+}
+
+Status ServerImport::CheckFence() {
+  KIWI_RETURN_IF_ERROR(CannotFence(fence_->Survey(source_.servers())));
+  if (fence_->size() > 1) source_.first().AssumePeers();
+  return CannotFence(fence_->SurveySentinels());
+}
+
+Status ServerImport::CheckOtherUsers() {
+  std::set<std::string> known;
+  for (const Link& link : links_) {
+    KIWI_ASSIGN_OR_RETURN(const Value users, link.source->Ask(0, {"ACL", "LIST"}));
+    for (const Value& line : users.items) {
+      const std::string user = line.text.substr(0, line.text.find(' ', line.text.find(' ') + 1));
+      if (!known.insert(user).second || &link == &links_.front()) continue;
+      KIWI_RETURN_IF_ERROR(report_->Refuse(
+          "the " + user, "users are copied from " + source_.first().address().address.ToString() +
+                             ", which lacks it (see --skip-users)"));
+    }
+  }
+  return {};
+}
+
+Status ServerImport::CheckIsMaster(const std::string& info) const {
+  if ((options_.cutover || options_.unpause) && !SourceIsKiwi() &&
+      InfoField(info, "role") == "slave") {
+    return {StatusCode::kInvalidArgument, "the source is a replica; name its master"};
+  }
+  return {};
+}
+
+bool ServerImport::SourceIsBefore(int major, int minor) const {
+  std::pair<int, int> version;
+  const std::string text = InfoField(info_, "redis_version");
+  return std::sscanf(text.c_str(), "%d.%d", &version.first, &version.second) == 2 &&
+         version < std::pair(major, minor);
+}
+
+Status ServerImport::CopyData(RedisSource* source) {
+  KIWI_RETURN_IF_ERROR(source->Synchronize(/*only_data=*/!follows()));
+  rdb::FileReader reader([source](char* out, size_t size) { return source->Read(out, size); });
+  rdb::FileEntry entry;
+  Result<bool> more = reader.Next(&entry);
+  if (more.ok() && !target_->begun()) {  // Nothing changes before there is something to import.
+    KIWI_RETURN_IF_ERROR(target_->Begin());
+    if (users_) KIWI_RETURN_IF_ERROR(users_->Copy());
+  }
+  for (; more.ok() && *more; more = reader.Next(&entry)) {
+    KIWI_RETURN_IF_ERROR(target_->Add(std::exchange(entry, {})));
+  }
+  KIWI_RETURN_IF_ERROR(target_->Flush());
+  KIWI_RETURN_IF_ERROR(more.status().WithContext("the data of the source"));
+  return source->EndFile(reader.offset(), reader.rest());
+}
+
+Status ServerImport::Follow() {
+  if (target_->conflicts() > 0 && !options_.keep_going) {
+    return {
+        StatusCode::kInvalidArgument,
+        "the source's changes do not fit the keys that Kiwi has kept. If no client writes to Kiwi "
+        "yet, start again with --flush"};
+  }
+  target_->Summarize();
+  for (const Link& link : links_) {
+    if (!OwnsAllKeys() || source_.several()) link.replayer->ProtectDatabases();
+  }
+  target_->pipeline().SetRepeatable(false);
+  // A follower waits only for its own source, so several must take turns quickly.
+  const int64_t wait_ms = source_.several() ? 2 : 200;
+  const auto cutover_is_due = [this] {
+    return options_.cutover && (!options_.follow || signals_->cut_over);
+  };
+  for (bool was_close = false;
+       !signals_->stop && !SourceEnded() && !(was_close && cutover_is_due());) {
+    for (Link& link : links_) KIWI_RETURN_IF_ERROR(link.follower.Step(wait_ms));
+    const bool close =
+        std::ranges::all_of(links_, [](const Link& link) { return link.follower.close(); });
+    if (close && !was_close && source_.several()) {
+      PrintLine("all masters are followed within a second" + AdviceWhenClose(options_));
+    }
+    was_close = close;
+  }
+  KIWI_RETURN_IF_ERROR(CheckNotStopped());
+  return CatchUp();  // This keeps the pause short.
+}
+
+Status ServerImport::CatchUp() {
+  for (Link& link : links_) KIWI_RETURN_IF_ERROR(link.follower.CatchUp());
+  return {};
+}
+
+Status ServerImport::CheckNotStopped() const {
+  if (!options_.cutover) return {};
+  if (signals_->stop) return {StatusCode::kAborted, "stopped before the cutover"};
+  if (!SourceEnded()) return {};
+  return {StatusCode::kAborted,
+          "the source has ended before the cutover, and takes writes if it starts again"};
+}
+
+Status ServerImport::PauseAndCompare() {
+  Status possible(StatusCode::kInvalidArgument, "--skip-compare was given");
+  if (options_.cutover || !options_.skip_compare) {
+    Status pause = fence_->Survey(source_.servers());
+    KIWI_RETURN_IF_ERROR(CatchUp());  // The survey takes time, which must not lengthen the pause.
+    KIWI_RETURN_IF_ERROR(CheckNotStopped());
+    if (pause.ok()) pause = fence_->Hold();
+    if (options_.cutover) KIWI_RETURN_IF_ERROR(CannotFence(pause));
+    paused_ = pause.ok();
+    if (paused_) PrintNote("the source holds back writes now");
+    if (!options_.skip_compare) possible = pause;
+  }
+  KIWI_RETURN_IF_ERROR(CatchUpUnderPause());
+  KIWI_RETURN_IF_ERROR(UpdateUsers());
+  commands_at_pause_ = target_->commands();
+  if (SourceEnded()) possible = {StatusCode::kNetwork, "the source has ended"};
+  if (possible.ok()) possible = Compare();
+  KIWI_RETURN_IF_ERROR(CheckNotStopped());
+  if (possible.code() == StatusCode::kUnavailable) return possible;
+  if (!possible.ok()) report_->Warn("nothing was compared: " + std::string(possible.message()));
+  return paused_ ? CheckPauseHeld() : Status();
+}
+
+Status ServerImport::CheckPauseHeld() {
+  KIWI_RETURN_IF_ERROR(CatchUp());
+  if (target_->commands() == commands_at_pause_) return {};
+  return {StatusCode::kAborted, "the source took writes during its pause, so it may take more"};
+}
+
+Status ServerImport::Commit() {
+  KIWI_RETURN_IF_ERROR(CheckNotStopped());
+  const Status fenced = fence_->Check();
+  if (const Status held = CheckPauseHeld(); !held.ok()) {
+    fence_->Release();
+    (void)target_->End();  // The late writes may have brought held times.
+    return held;
+  }
+  KIWI_RETURN_IF_ERROR(CannotFence(fenced));
+  KIWI_RETURN_IF_ERROR(source_.CheckUnchanged());
+  KIWI_RETURN_IF_ERROR(CheckNotStopped());
+
+  // This line comes first, so that even kill -9 leaves no long pause of which the operator has not been told.
+  PrintNote("pausing the source for 24 hours; kiwi-ctl import --unpause undoes that");
+  if (const Status committed = fence_->Commit(); !committed.ok()) {
+    if (!fence_->Lift().ok()) PrintNote("a part of the source may stay paused: see --unpause");
+    return CannotFence(committed);
+  }
+  target_->RecordCutover();
+  PrintLine("The source holds back writes for 24 hours: clients can move to Kiwi");
+  return {};
+}
+
+// Kiwi still commits the writes that it has admitted before its pause. If one takes longer than this
+// waits, CheckPauseHeld notices it.
+Status ServerImport::CatchUpUnderPause() {
+  constexpr int kRoundsMax = 20;
+  KIWI_RETURN_IF_ERROR(CatchUp());
+  for (int round = 0; paused_ && SourceIsKiwi() && round < kRoundsMax; ++round) {
+    const uint64_t commands = target_->commands();
+    std::this_thread::sleep_for(std::chrono::milliseconds(250));
+    KIWI_RETURN_IF_ERROR(CatchUp());
+    if (target_->commands() == commands) break;
+  }
+  return {};
+}
+
+Status ServerImport::Compare() {
+  constexpr int64_t kShowNs = 2'000'000'000;
+  int64_t shown_ns = clock_->MonotonicNs();
+  const auto show = [&](uint64_t compared) {
+    if (clock_->MonotonicNs() - shown_ns >= kShowNs) {
+      shown_ns = clock_->MonotonicNs();
+      PrintNote(std::to_string(compared) + " keys compared so far");
+    }
+    return CheckNotStopped();
+  };
+  Comparison comparison(
+      &source_, &target_->pipeline(),
+      {.only_source = OwnsAllKeys(), .durations = SourceIsBefore(7, 0), .on_page = show}, report_,
+      clock_);
+  const uint64_t missing = report_->missing();
+  KIWI_RETURN_IF_ERROR(comparison.Run());
+  PrintLine(fmt::format("{} keys compared, {} differences", comparison.compared(),
+                        report_->missing() - missing));
+  return {};
+}
+
+Status ServerImport::UpdateUsers() {
+  if (!users_) return {};
+  users_->Refresh();
+  return users_->Copy();
+}
+
+void ServerImport::KeepAlive() {
+  if (SourceEnded()) return;
+  for (Link& link : links_) link.source->SendNewline();
+}
+
+}  // namespace kiwi::ctl

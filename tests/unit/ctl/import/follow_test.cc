@@ -1,0 +1,98 @@
+// What a replication stream goes through on its way: command_reader, held_expiry, and the address it comes from.
+#include <gtest/gtest.h>
+
+#include <string>
+#include <vector>
+
+#include "ctl/import/command_reader.h"
+#include "ctl/import/held_expiry.h"
+#include "ctl/import/redis_source.h"
+
+namespace kiwi::ctl {
+namespace {
+
+using Args = std::vector<std::string>;
+
+TEST(CommandReader, TakesCommandsHoweverTheyArrive) {
+  const std::string stream =
+      "*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n\n*3\r\n$3\r\nSET\r\n$0\r\n\r\n$4\r\n\r\n\r\n\r\n";
+  for (size_t piece = 1; piece <= stream.size(); ++piece) {
+    CommandReader reader;
+    std::vector<Args> commands;
+    for (size_t at = 0; at < stream.size(); at += piece) {
+      reader.Feed(std::string_view(stream).substr(at, piece));
+      for (Args args; reader.Next(&args).value();) commands.push_back(args);
+    }
+    EXPECT_EQ(commands, (std::vector<Args>{{"SELECT", "0"}, {"SET", "", "\r\n\r\n"}}));
+    EXPECT_EQ(reader.bytes(), stream.size());
+  }
+}
+
+TEST(CommandReader, RefusesWhatIsNoCommand) {
+  for (const char* bytes : {"PING\r\n", "*0\r\n", "*x\r\n", "*1\r\n:1\r\n", "*1\r\n$-1\r\n",
+                            "*99999999999\r\n", "*1111111111111111111111111111111111111"}) {
+    CommandReader reader;
+    reader.Feed(bytes);
+    Args args;
+    EXPECT_FALSE(reader.Next(&args).ok()) << bytes;
+  }
+}
+
+Args Held(Args command) {
+  HoldExpiry(/*now_ms=*/5000, &command);
+  return command;
+}
+
+TEST(HoldExpiry, MovesTimesOnly) {
+  const std::string at = std::to_string(HeldTime(7000));
+  EXPECT_EQ(Held({"PEXPIREAT", "k", "7000"}), (Args{"PEXPIREAT", "k", at}));
+  EXPECT_EQ(Held({"expireat", "k", "7"}), (Args{"PEXPIREAT", "k", at}));
+  EXPECT_EQ(Held({"EXPIRE", "k", "2", "GT"}), (Args{"PEXPIREAT", "k", at}));
+  EXPECT_EQ(Held({"PEXPIRE", "k", "2000"}), (Args{"PEXPIREAT", "k", at}));
+  EXPECT_EQ(Held({"SETEX", "k", "2", "v"}), (Args{"SET", "k", "v", "PXAT", at}));
+  EXPECT_EQ(Held({"SET", "k", "px", "NX", "PX", "2000"}),
+            (Args{"SET", "k", "px", "NX", "PXAT", at}));
+  EXPECT_EQ(Held({"SET", "ex", "7"}), (Args{"SET", "ex", "7"}));
+  EXPECT_EQ(Held({"RESTORE", "k", "0", "p"}), (Args{"RESTORE", "k", "0", "p"}));
+  EXPECT_EQ(Held({"RESTORE", "k", "2000", "p"}), (Args{"RESTORE", "k", at, "p", "ABSTTL"}));
+  EXPECT_EQ(Held({"RESTORE", "k", "7000", "p", "absttl"}),
+            (Args{"RESTORE", "k", at, "p", "absttl"}));
+  EXPECT_EQ(Held({"EXPIRE", "k", "x"}), (Args{"PEXPIREAT", "k", "x"}))
+      << "for the server to refuse";
+  EXPECT_EQ(Held({"MULTI"}), (Args{"MULTI"}));
+}
+
+TEST(HoldExpiry, MovesTimesOfFieldsAndOfSeveralKeys) {
+  const std::string at = std::to_string(HeldTime(7000));
+  EXPECT_EQ(Held({"HEXPIRE", "h", "2", "FIELDS", "1", "f"}),
+            (Args{"HPEXPIREAT", "h", at, "FIELDS", "1", "f"}));
+  EXPECT_EQ(Held({"HSETEX", "h", "FNX", "PXAT", "7000", "FIELDS", "1", "ex", "7"}),
+            (Args{"HSETEX", "h", "FNX", "PXAT", at, "FIELDS", "1", "ex", "7"}));
+  EXPECT_EQ(Held({"MSETEX", "1", "ex", "7", "EX", "2"}),
+            (Args{"MSETEX", "1", "ex", "7", "PXAT", at}));
+}
+
+TEST(HeldTime, ReleasingTwiceDoesNoHarm) {
+  for (const int64_t at_ms :
+       {int64_t{1}, int64_t{1'800'000'000'000}, int64_t{101'800'000'000'000}, INT64_MAX}) {
+    EXPECT_EQ(ReleasedTime(ReleasedTime(HeldTime(at_ms))), at_ms);
+  }
+}
+
+TEST(ParseSource, TakesUrls) {
+  const auto parse = [](const std::string& url) {
+    const Result<SourceAddress> source = ParseSource(url, {});
+    if (!source.ok()) return std::string(source.status().message());
+    return source->connect.user + " " + source->connect.password + " " + source->address.ToString();
+  };
+  EXPECT_EQ(parse("redis://host:1/"), "  host:1");
+  EXPECT_EQ(parse("redis://host"), "  host:6379");
+  EXPECT_EQ(parse("redis://[::1]"), "  ::1:6379");
+  EXPECT_EQ(parse("redis://:p%40:%2f@host:1"), " p@:/ host:1");
+  EXPECT_EQ(parse("redis://user:p@ss@host:1"), "user p@ss host:1");
+  EXPECT_EQ(parse("http://host:1"), "http:// is not supported; use redis://, or rediss:// for TLS");
+  EXPECT_EQ(parse("redis://host:x"), "\"host:x\" is not host:port");
+}
+
+}  // namespace
+}  // namespace kiwi::ctl
