@@ -1,5 +1,6 @@
 #include "ctl/queries.h"
 
+#include <algorithm>
 #include <cinttypes>
 #include <cstdio>
 #include <utility>
@@ -8,6 +9,12 @@
 #include "base/numbers.h"
 
 namespace kiwi::ctl {
+
+std::string_view ErrorCode(std::string_view error) { return error.substr(0, error.find(' ')); }
+
+bool IsError(const client::Value& reply, std::initializer_list<std::string_view> codes) {
+  return reply.error && std::ranges::count(codes, ErrorCode(reply.text)) > 0;
+}
 
 Result<client::Value> Queryable::Ask(uint64_t db, const Command& command) {
   KIWI_ASSIGN_OR_RETURN(Replies replies, AskAll(db, {command}));

@@ -1,8 +1,9 @@
-// Asks Kiwi or the source of an import about its keys, and takes the replies apart.
+// Queries to Kiwi or to the source of an import, and parsers for their replies.
 #pragma once
 
 #include <cstdint>
 #include <functional>
+#include <initializer_list>
 #include <map>
 #include <string>
 #include <string_view>
@@ -15,12 +16,18 @@ namespace kiwi::ctl {
 using Command = std::vector<std::string>;
 using Replies = std::vector<client::Value>;
 
-// A Queryable is a server that answers commands which may be executed twice. One thread.
+// Returns the first word of an error's text, such as "NOPERM".
+std::string_view ErrorCode(std::string_view error);
+// Returns true if `reply` is an error with one of these codes.
+bool IsError(const client::Value& reply, std::initializer_list<std::string_view> codes);
+
+// A server, or a cluster, that answers idempotent commands: an implementation may send them twice.
+// Not thread-safe.
 class Queryable {
  public:
   virtual ~Queryable() = default;
 
-  // Returns one reply for each command. The server's errors are replies.
+  // Returns one reply for each command. Error replies do not fail the call.
   virtual Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) = 0;
   Result<client::Value> Ask(uint64_t db, const Command& command);
 
@@ -46,8 +53,8 @@ uint64_t InfoNumber(std::string_view info, std::string_view name);
 // Returns the number of keys in each database that INFO lists.
 std::map<uint64_t, uint64_t> KeysByDatabase(std::string_view info);
 
-// Returns a name, fit for a file, for the cluster that has given this reply to RAFT.STATUS. Its id would not
-// do: all shards of a cluster have the same one.
+// Identifies the cluster or shard that sent this reply to RAFT.STATUS, in a form that is safe in a file
+// name. The cluster id alone is not enough, because all shards share it.
 std::string ClusterFingerprint(const client::Value& raft_status);
 
 // Returns the source code of the server's function libraries by name. A server without functions

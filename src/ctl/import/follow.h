@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "base/clock.h"
-#include "ctl/import/dispatcher.h"
+#include "ctl/import/pipeline.h"
 #include "ctl/import/redis_source.h"
 #include "ctl/import/replayer.h"
 
@@ -26,7 +26,7 @@ class Follower {
     const std::atomic<bool>* stop = nullptr;
     std::function<Status()> on_second;  // This may use the source and the pipeline.
   };
-  Follower(RedisSource* source, Dispatcher* pipeline, Replayer* replayer, Options options,
+  Follower(RedisSource* source, ShardedPipeline* pipeline, Replayer* replayer, Options options,
            Clock* clock)
       : source_(source),
         pipeline_(pipeline),
@@ -59,7 +59,7 @@ class Follower {
   bool InOrder() const { return options_.label.empty() && !pipeline_->sharded(); }
 
   RedisSource* const source_;
-  Dispatcher* const pipeline_;
+  ShardedPipeline* const pipeline_;
   Replayer* const replayer_;
   const Options options_;
   Clock* const clock_;

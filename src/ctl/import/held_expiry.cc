@@ -10,8 +10,8 @@
 namespace kiwi::ctl {
 namespace {
 
-// The sum of both is exact as a double, which scripts use. The shift is no round number, so that
-// nobody's "forever" looks like a held time.
+// Held times lie in [kHeldMs, kHeldMs + kHoldableMs), where Lua's doubles are exact. The range contains no
+// power of ten or two, which an application might use for "forever".
 constexpr int64_t kHeldMs = 173'000'000'000'000;
 constexpr int64_t kHoldableMs = 10'000'000'000'000;
 
@@ -45,10 +45,10 @@ constexpr char kReleaseFieldsLua[] =
     "end "
     "return {count, page[1]}";
 
-// How a command says when a key expires.
+// The form in which a command gives an expiry time.
 enum class Unit : uint8_t { kSeconds, kMs, kUnixSeconds, kUnixMs };
 
-// The time as Unix time in milliseconds, held. What is not a time stays, for the server to refuse.
+// Replaces *text by the held Unix time in milliseconds. Leaves invalid text for the server to refuse.
 void Hold(int64_t now_ms, Unit unit, std::string* text) {
   int64_t time = 0;
   if (!ParseInt64(*text, &time)) return;
@@ -108,7 +108,7 @@ void HoldRestore(int64_t now_ms, Command* command) {
   if (!absolute) command->emplace_back("ABSTTL");
 }
 
-// Returns where the options begin among which EX or its relatives may stand, or 0.
+// Returns the index of the first option of a command that takes EX, PX, EXAT or PXAT; otherwise 0.
 size_t FirstOption(const Command& args) {
   if (EqualsLower(args[0], "set")) return 3;
   if (EqualsLower(args[0], "hsetex") || EqualsLower(args[0], "hgetex")) return 2;
@@ -136,7 +136,7 @@ Command ReleaseCall(const char* script, const std::vector<std::string>& keys, st
   return call;
 }
 
-// A Releaser releases the times in one database.
+// Releases the held times in one database.
 class Releaser {
  public:
   Releaser(Queryable* kiwi, uint64_t db, bool fields) : kiwi_(kiwi), db_(db), fields_(fields) {}
@@ -145,7 +145,7 @@ class Releaser {
     const std::string fields = fields_ ? "1" : "0";
     KIWI_ASSIGN_OR_RETURN(Replies replies,
                           kiwi_->AskAll(db_, {ReleaseCall(kReleaseKeysLua, keys, fields)}));
-    if (replies[0].text.starts_with("CROSSSLOT")) {  // Kiwi runs with cluster-enabled.
+    if (IsError(replies[0], {"CROSSSLOT"})) {  // Kiwi runs with cluster-enabled.
       std::vector<Command> calls;
       calls.reserve(keys.size());
       for (const std::string& key : keys)
@@ -222,7 +222,7 @@ void HoldExpiry(int64_t now_ms, Command* command) {
   if (args.size() < 3) return;
   if (const auto* row = Find(kExpire, args[0]); row != nullptr) {
     Hold(now_ms, row->unit, &args[2]);
-    // The source has checked GT or LT, which would go wrong between a held time and another.
+    // Drops GT and LT. The source has checked them, and they could compare a held time with a real one.
     args = {"PEXPIREAT", std::move(args[1]), std::move(args[2])};
   } else if (row = Find(kExpireFields, args[0]); row != nullptr) {
     Hold(now_ms, row->unit, &args[2]);

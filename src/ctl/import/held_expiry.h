@@ -1,11 +1,11 @@
 // Keeps keys and hash fields from expiring in Kiwi while an import replays commands.
 //
-// Commands arrive late, the first ones by as long as the import of the data took. If Kiwi expired a key by itself,
-// a command that extended its life in the source would come too late: a session that somebody uses would be gone, or
-// left with only the field that was written last. So the times arrive about 5500 years late, and the source's
-// DEL removes what expires, as in a replica. ReleaseExpiries sets the right times at the end.
+// Commands reach Kiwi late, the first ones by as long as the initial copy took. If Kiwi expired keys by
+// itself, a command that extends a key's life could arrive after the key is gone, and an active session would
+// be lost. So the import "holds" each expiry time by adding about 5500 years, and only the source's DEL
+// removes an expired key, as in a replica. ReleaseExpiries restores the real times at the end.
 //
-// A held time can be recognised by its size. So releasing needs no other state, and can be repeated.
+// A held time is recognised by its range, so releasing needs no other state and is idempotent.
 #pragma once
 
 #include <cstdint>

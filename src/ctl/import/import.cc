@@ -1,7 +1,15 @@
 #include "ctl/import/import.h"
 
+#include <algorithm>
 #include <atomic>
+#include <cerrno>
 #include <csignal>
+#include <cstdio>
+#include <cstring>
+#include <fstream>
+#include <functional>
+#include <map>
+#include <memory>
 #include <set>
 #include <string>
 #include <utility>
@@ -10,35 +18,179 @@
 #include "base/numbers.h"
 #include "base/split_args.h"
 #include "base/text.h"
-#include "ctl/import/import_report.h"
-#include "ctl/import/import_server.h"
-#include "ctl/import/import_target.h"
-#include "ctl/import/source_files.h"
+#include "ctl/import/replayer.h"
+#include "ctl/import/report.h"
+#include "ctl/import/server_import.h"
+#include "ctl/import/target.h"
 #include "ctl/output.h"
+#include "rdb/format/file_reader.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
+
+// --- Reading RDB files and AOFs ---
+
 namespace {
 
-ImportSignals import_signals;
+constexpr size_t kChunkBytes = size_t{256} << 10;
 
-// The first signal asks to stop; a second one ends the program. A closed terminal asks as well, unless nohup says
-// otherwise.
-void HandleImportSignals() {
-  struct sigaction action = {};
-  action.sa_handler = [](int) { import_signals.stop = true; };
-  action.sa_flags = static_cast<int>(SA_RESETHAND);
-  for (const int signal : {SIGINT, SIGTERM, SIGHUP}) {
-    struct sigaction before = {};
-    sigaction(signal, nullptr, &before);
-    if (before.sa_handler != SIG_IGN) sigaction(signal, &action, nullptr);
+Status CannotRead() { return {StatusCode::kIo, std::strerror(errno)}; }
+
+std::vector<std::string> ManifestsIn(const std::string& folder) {
+  std::vector<std::string> found;
+  for (const std::string& name : storage::NamesIn(folder)) {
+    if (name.ends_with(".manifest") && !name.starts_with("temp-"))
+      found.push_back(folder + "/" + name);
   }
-  std::signal(SIGUSR1, [](int) { import_signals.cut_over = true; });
-  std::signal(SIGPIPE, SIG_IGN);
+  return found;
 }
 
-// Imports an RDB file, an AOF, or the folder of an AOF. It reads the files once to check them, and changes the cluster only
-// then. A pipe is read only once.
+// Each line has pairs of words: "file appendonly.aof.1.base.rdb seq 1 type b". The base comes first,
+// then the increments (i) in the order of their lines. The history (h) is out of date.
+Result<std::vector<std::string>> ReadManifest(const std::string& path) {
+  std::ifstream in(path);
+  if (!in) return CannotRead();
+  std::vector<std::string> files;
+  for (std::string line; std::getline(in, line);) {
+    if (line.empty() || line.starts_with('#')) continue;
+    std::vector<std::string> words;
+    std::map<std::string, std::string> fields;
+    if (!SplitArgs(line, &words)) words.clear();
+    for (size_t i = 0; i + 1 < words.size(); i += 2) fields[words[i]] = words[i + 1];
+    const std::string& name = fields["file"];
+    const std::string& type = fields["type"];
+    if (name.empty() || name.find('/') != std::string::npos ||
+        (type != "b" && type != "i" && type != "h")) {
+      return Status(StatusCode::kCorruption, "cannot understand the line " + QuoteArg(line));
+    }
+    if (type == "h") continue;
+    files.insert(type == "b" ? files.begin() : files.end(), storage::ParentPath(path) + "/" + name);
+  }
+  if (files.empty()) return Status(StatusCode::kCorruption, "the manifest names no file");
+  return files;
+}
+
+// Reads a file or a pipe sequentially, and lets the caller push bytes back.
+class PeekableFile {
+ public:
+  explicit PeekableFile(const std::string& path)
+      : file_(std::fopen(path.c_str(), "re"), std::fclose) {}
+
+  bool is_open() const { return file_ != nullptr; }
+
+  Result<size_t> Read(char* out, size_t size) {
+    const size_t known = ahead_.copy(out, size);
+    ahead_.erase(0, known);
+    const size_t fresh = std::fread(out + known, 1, size - known, file_.get());
+    if (std::ferror(file_.get()) != 0) return CannotRead();
+    return known + fresh;
+  }
+
+  // Returns the next `size` bytes, or fewer at the end of the file.
+  Result<std::string> Take(size_t size) {
+    std::string bytes(size, '\0');
+    KIWI_ASSIGN_OR_RETURN(const size_t read, Read(bytes.data(), size));
+    bytes.resize(read);
+    return bytes;
+  }
+
+  Result<std::string> Peek(size_t size) {
+    KIWI_ASSIGN_OR_RETURN(std::string bytes, Take(size));
+    Unread(bytes);
+    return bytes;
+  }
+
+  void Unread(std::string_view bytes) { ahead_.insert(0, bytes); }
+
+ private:
+  const std::unique_ptr<std::FILE, int (*)(std::FILE*)> file_;
+  std::string ahead_;
+};
+
+struct SourceFileVisitor {
+  std::function<Status(rdb::FileEntry)> on_entry;
+  std::function<Status(Command)> on_command;
+};
+
+Status ReadRdbPart(PeekableFile* file, const SourceFileVisitor& visitor) {
+  rdb::FileReader reader([file](char* out, size_t size) { return file->Read(out, size); });
+  while (true) {
+    rdb::FileEntry entry;
+    KIWI_ASSIGN_OR_RETURN(const bool more, reader.Next(&entry));
+    if (!more) break;
+    KIWI_RETURN_IF_ERROR(visitor.on_entry(std::move(entry)));
+  }
+  file->Unread(reader.rest());
+  // `redis-cli --rdb -` passes on the mark with which the server ends the transfer.
+  constexpr size_t kEndMarkBytes = 40;
+  KIWI_ASSIGN_OR_RETURN(const std::string rest, file->Take(kEndMarkBytes + 1));
+  if (rest.size() != kEndMarkBytes ||
+      rest.find_first_not_of("0123456789abcdef") != std::string::npos) {
+    file->Unread(rest);
+  }
+  return {};
+}
+
+Result<bool> ReadCommands(PeekableFile* file, const SourceFileVisitor& visitor) {
+  CommandReader reader;
+  while (true) {
+    Command command;
+    KIWI_ASSIGN_OR_RETURN(const bool complete, reader.Next(&command));
+    if (complete) {
+      KIWI_RETURN_IF_ERROR(visitor.on_command(std::move(command)));
+      continue;
+    }
+    KIWI_ASSIGN_OR_RETURN(const std::string bytes, file->Take(kChunkBytes));
+    if (bytes.empty()) return !reader.within_command();
+    reader.Feed(bytes);
+  }
+}
+
+// Returns the files that hold the data at `path`, in the order in which Redis loads them. `path` is
+// a file, a manifest, or a folder with one manifest.
+Result<std::vector<std::string>> ListSourceFiles(const std::string& path) {
+  std::string manifest = path;
+  if (storage::IsDirectory(path)) {
+    const std::vector<std::string> manifests = ManifestsIn(path);
+    if (manifests.size() != 1) {
+      return Status(StatusCode::kInvalidArgument,
+                    path + " holds " + std::to_string(manifests.size()) +
+                        " manifests of AOFs; name an RDB file, an AOF, its manifest, or its folder "
+                        "(usually appendonlydir)");
+    }
+    manifest = manifests.front();
+  }
+  if (!manifest.ends_with(".manifest")) return std::vector<std::string>{path};
+  Result<std::vector<std::string>> files = ReadManifest(manifest);
+  return files.ok() ? files : files.status().WithContext(manifest);
+}
+
+// Returns true if a manifest beside the file lists it among others, so it holds only a part of the data.
+bool IsPartOfAof(const std::string& path) {
+  const std::string file = storage::AbsolutePath(path);
+  return std::ranges::any_of(
+      ManifestsIn(storage::ParentPath(file)), [&file](const std::string& manifest) {
+        const Result<std::vector<std::string>> files = ReadManifest(manifest);
+        return files.ok() && files->size() > 1 && std::ranges::count(*files, file) > 0;
+      });
+}
+
+// Reads a file that has an RDB part, commands, or both. The file may be a pipe. Returns false if it
+// ends within a command, as after a crash. Fails with the visitor's error, kIo or kCorruption.
+Result<bool> ReadSourceFile(const std::string& path, const SourceFileVisitor& visitor) {
+  PeekableFile file(path);
+  if (!file.is_open()) return CannotRead();
+  KIWI_ASSIGN_OR_RETURN(const std::string first, file.Peek(1));
+  // Redis creates an AOF before its first command. Any other empty file has lost its contents.
+  const bool commands_only = first.empty() ? path.ends_with(".aof") : first == "*" || first == "#";
+  if (!commands_only) KIWI_RETURN_IF_ERROR(ReadRdbPart(&file, visitor));
+  return ReadCommands(&file, visitor);
+}
+
+// --- Importing files ---
+
+// Imports an RDB file, an AOF, or the folder of an AOF. A first pass checks the files before the cluster
+// changes. A pipe cannot be read twice, so it skips that pass.
 class FileImport {
  public:
   FileImport(const ImportOptions& options, ImportTarget* target, ImportReport* report)
@@ -115,7 +267,7 @@ class FileImport {
             "import the AOF into an empty server and then import that server"};
   }
 
-  // Nothing is deleted before there is something to import.
+  // Delays --flush until there is something to import.
   Status BeginOnce() { return target_->begun() ? Status() : target_->Begin(); }
 
   Status Load(const std::string& file) {
@@ -148,6 +300,25 @@ class FileImport {
   ImportNeeds needs_;
   std::set<std::string> command_names_;
 };
+
+// --- Entry point ---
+
+ImportSignals import_signals;
+
+// The first signal requests a clean stop, and a second one kills the program. Ignored signals stay
+// ignored, so that nohup works.
+void HandleImportSignals() {
+  struct sigaction action = {};
+  action.sa_handler = [](int) { import_signals.stop = true; };
+  action.sa_flags = static_cast<int>(SA_RESETHAND);
+  for (const int signal : {SIGINT, SIGTERM, SIGHUP}) {
+    struct sigaction before = {};
+    sigaction(signal, nullptr, &before);
+    if (before.sa_handler != SIG_IGN) sigaction(signal, &action, nullptr);
+  }
+  std::signal(SIGUSR1, [](int) { import_signals.cut_over = true; });
+  std::signal(SIGPIPE, SIG_IGN);
+}
 
 Status RunImport(const ImportOptions& options, ImportTarget* target, ImportReport* report,
                  Clock* clock) {

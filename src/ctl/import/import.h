@@ -11,14 +11,14 @@ namespace kiwi::ctl {
 
 struct ImportOptions {
   ClusterClientOptions cluster;
-  client::ConnectOptions source_connect;  // It holds the TLS settings for rediss://.
-  std::string source;                     // This is a path, or redis://….
+  client::ConnectOptions source_connect;  // TLS settings for rediss://.
+  std::string source;                     // A path, or a redis:// URL.
   bool flush = false;                     // Deletes all keys of the cluster first.
   bool replace = false;                   // Overwrites keys and libraries that the cluster has.
   bool yes = false;                       // Lets flush and replace destroy keys without asking.
-  bool keep_going = false;                // Leaves out what the cluster refuses.
-  bool follow = false;                    // Forwards changes until a signal comes.
-  bool until_stopped = false;             // Follows also while the source is away.
+  bool keep_going = false;                // Skips data that the cluster refuses.
+  bool follow = false;                    // Forwards changes until a signal arrives.
+  bool until_stopped = false;             // Keeps following while the source is down.
   bool cutover = false;         // Forwards changes, and leaves the source paused at the end.
   bool no_watch = false;        // Ends a cutover without waiting for the clients to move.
   bool unpause = false;         // Imports nothing, and undoes the pause of a cutover.
@@ -28,13 +28,14 @@ struct ImportOptions {
   bool finish = false;  // Imports nothing, and releases the expiry times of a killed import.
 };
 
-// Signal handlers set these.
+// Flags that the signal handlers set.
 struct ImportSignals {
   std::atomic<bool> stop{false};      // SIGINT, SIGTERM or SIGHUP
   std::atomic<bool> cut_over{false};  // SIGUSR1
 };
 
-// Returns an exit code: 0 all has arrived, 1 failed or something was left out, 2 unknown what has arrived.
+// Installs signal handlers and runs the import. Returns the exit code: 0 if everything has arrived, 1 if the
+// import failed or skipped something, and 2 if it is unknown what has arrived.
 int Import(const ImportOptions& options, Clock* clock);
 
 }  // namespace kiwi::ctl

@@ -37,7 +37,7 @@ bool HasExpiringFields(std::string_view payload) {
          code == rdb::TypeCode::kHashListpackExpiry;
 }
 
-// Contents hold a value in a form that is equal on all servers. A missing key has no parts.
+// A value in a canonical form that is equal on all servers. A missing key has no parts.
 struct Contents {
   keyspace::Type type = keyspace::Type::kString;
   std::vector<std::string> parts;
@@ -96,7 +96,7 @@ void NormalizeHll(std::string* text) {
   text->assign(registers.begin(), registers.end());
 }
 
-// Leaves out what expires by soon_ms. Returns nullopt if Kiwi cannot read the value.
+// Omits keys and fields that expire by soon_ms. Returns nullopt if Kiwi cannot read the value.
 std::optional<Contents> ContentsOf(const KeyState& key, int64_t soon_ms) {
   Contents contents;
   if (key.payload.empty() || (key.expires_at_ms != 0 && key.expires_at_ms <= soon_ms))

@@ -6,29 +6,62 @@
 #include <algorithm>
 #include <array>
 #include <chrono>
+#include <map>
+#include <string_view>
 #include <thread>
 #include <utility>
 
+#include "base/hash.h"
+#include "commands/core/cluster_mode.h"
+#include "commands/core/command.h"
 #include "ctl/output.h"
 
 namespace kiwi::ctl {
+
+// --- Slots ---
+
+int SlotOf(const Command& command) {
+  using commands::CommandTable;
+  static_assert(kWithoutSlot == commands::kNoSlot);
+  const std::vector<std::string_view> args(command.begin(), command.end());
+  const commands::Command* const row = CommandTable::Get().Find(args);
+  int slot = kWithoutSlot;
+  if (row == nullptr || !CommandTable::ArityOk(*row, args.size())) return slot;
+  return commands::MergeSlots(*row, args, &slot) ? slot : kSeveralSlots;
+}
+
+Result<Replies> AskBySlot(uint64_t db, const std::vector<Command>& commands,
+                          FunctionRef<Queryable*(int slot)> server_of) {
+  std::map<Queryable*, std::vector<size_t>> positions;
+  for (size_t i = 0; i < commands.size(); ++i) {
+    positions[server_of(SlotOf(commands[i]))].push_back(i);
+  }
+  Replies replies(commands.size());
+  for (const auto& [server, own] : positions) {
+    std::vector<Command> batch;
+    batch.reserve(own.size());
+    for (const size_t at : own) batch.push_back(commands[at]);
+    KIWI_ASSIGN_OR_RETURN(Replies answers, server->AskAll(db, batch));
+    for (size_t i = 0; i < own.size(); ++i) replies[own[i]] = std::move(answers[i]);
+  }
+  return replies;
+}
+
+// --- Pipeline ---
+
 namespace {
 
 constexpr int64_t kNsPerSecond = 1'000'000'000;
-constexpr int64_t kPauseMs = 200;  // before what failed is sent again
+constexpr int64_t kRetryDelayMs = 200;
 
-bool BeginsWithOneOf(std::string_view text, std::initializer_list<std::string_view> words) {
-  return std::any_of(words.begin(), words.end(),
-                     [text](std::string_view word) { return text.starts_with(word); });
-}
-
-// Errors of a cluster that takes no writes for the moment: the command had no effect.
+// Returns true for the errors of a cluster that is refusing writes for the moment.
 bool HadNoEffect(std::string_view error) {
-  return BeginsWithOneOf(
-      error, {"NOTLEADER", "TRYAGAIN", "LOADING", "CLUSTERDOWN", "MOVED", "NOQUORUM", "MISCONF"});
+  constexpr std::string_view kCodes[] = {"NOTLEADER", "TRYAGAIN", "LOADING", "CLUSTERDOWN",
+                                         "MOVED",     "NOQUORUM", "MISCONF"};
+  return std::ranges::count(kCodes, ErrorCode(error)) > 0;
 }
 
-// The first error in a reply, which EXEC's may hold inside.
+// Returns the first error in a reply, or null. The reply to EXEC may hold nested errors.
 const std::string* ErrorIn(const Value& reply) {
   if (reply.error) return &reply.text;
   for (const Value& item : reply.items) {
@@ -37,12 +70,12 @@ const std::string* ErrorIn(const Value& reply) {
   return nullptr;
 }
 
-// kNetwork is left to the source, which callers can connect again.
+// Avoids kNetwork, which callers take for a broken connection to the source.
 Status Unavailable(const Status& why) {
   return {StatusCode::kUnavailable, "Kiwi takes no writes: " + std::string(why.message())};
 }
 
-Status Unclear(const std::string& why) {
+Status OutcomeUnknown(const std::string& why) {
   return {StatusCode::kAborted,
           why +
               "; it is not known which of the last commands Kiwi executed, so it may differ from "
@@ -64,14 +97,14 @@ Result<Replies> Pipeline::AskAll(uint64_t db, const std::vector<Command>& comman
       continue;
     }
     const auto failed = std::ranges::find_if(*replies, [](const Value& reply) {
-      return reply.error && (HadNoEffect(reply.text) || reply.text.starts_with("UNKNOWN"));
+      return reply.error && (HadNoEffect(reply.text) || IsError(reply, {"UNKNOWN"}));
     });
     if (failed == replies->end()) {
       failing_since_ns_ = 0;
       return replies;
     }
     KIWI_RETURN_IF_ERROR(Recover({StatusCode::kUnavailable, failed->text}));
-    if (options_.reroute && failed->text.starts_with("MOVED")) {
+    if (options_.reroute && IsError(*failed, {"MOVED"})) {
       return Status(StatusCode::kBusy, failed->text);
     }
   }
@@ -85,8 +118,8 @@ void Pipeline::Abandon() {
   }
   if (!requests_.empty()) client_ = nullptr;
   requests_.clear();
-  again_.clear();
-  again_slots_.clear();
+  retries_.clear();
+  retry_slots_.clear();
   written_ = written_bytes_ = bytes_ = 0;
   failing_since_ns_ = 0;
 }
@@ -125,7 +158,7 @@ void Pipeline::Push(Request request) {
 pollfd Pipeline::Interest() const {
   if (client_ == nullptr) return {-1, 0, 0};
   const bool unsent = client_->has_unsent() ||
-                      (written_ < requests_.size() && (again_.empty() || written_bytes_ > 0));
+                      (written_ < requests_.size() && (retries_.empty() || written_bytes_ > 0));
   return {client_->fd(), static_cast<short>(unsent ? POLLIN | POLLOUT : POLLIN), 0};
 }
 
@@ -145,15 +178,15 @@ Status Pipeline::Pump(int64_t wait_ms, int other_fd) {
   Tick();
   if (!status.ok() && status.code() != StatusCode::kNetwork) return status;
   if (!status.ok()) return Recover(status);
-  if (!again_.empty() && written_ == 0 && written_bytes_ == 0) {
-    return Recover({StatusCode::kUnavailable, why_again_});
+  if (!retries_.empty() && written_ == 0 && written_bytes_ == 0) {
+    return Recover({StatusCode::kUnavailable, retry_error_});
   }
   return {};
 }
 
 Status Pipeline::Write() {
   KIWI_RETURN_IF_ERROR(client_->WriteSome({}).status());
-  while (written_ < requests_.size() && (again_.empty() || written_bytes_ > 0)) {
+  while (written_ < requests_.size() && (retries_.empty() || written_bytes_ > 0)) {
     std::array<iovec, 64> parts;
     size_t count = 0;
     size_t skip = written_bytes_;
@@ -161,7 +194,7 @@ Status Pipeline::Write() {
       std::string& bytes = requests_[i].request.bytes;
       parts[count++] = {bytes.data() + skip, bytes.size() - skip};
       skip = 0;
-      if (!again_.empty()) break;
+      if (!retries_.empty()) break;
     }
     KIWI_ASSIGN_OR_RETURN(const size_t sent, client_->WriteSome({parts.data(), count}));
     if (sent == 0) return {};
@@ -177,10 +210,10 @@ Status Pipeline::Write() {
 Status Pipeline::Read() {
   std::vector<Value> replies;
   const Status status = client_->ReadReplies(&replies);
-  Status settled;  // Later replies are settled after an error, too, so that Abandon can go on.
+  Status settled;  // Replies after an error are settled too, so that Abandon can continue.
   for (const Value& reply : replies) {
     const std::string* const error = ErrorIn(reply);
-    // The server closes the connection behind such an error.
+    // An unsolicited error, after which the server closes the connection.
     if (written_ == 0)
       return {StatusCode::kInvalidArgument, error != nullptr ? *error : "unexpected reply"};
     Pending& pending = requests_.front();
@@ -197,16 +230,16 @@ Status Pipeline::Read() {
 
 Status Pipeline::Settle(Pending pending) {
   const std::string& error = pending.error;
-  if (pending.selects) return error.empty() ? Status() : Unclear("SELECT failed: " + error);
-  const bool unknown = error.starts_with("UNKNOWN");
-  if (unknown && !repeatable_) return Unclear(error);
+  if (pending.selects) return error.empty() ? Status() : OutcomeUnknown("SELECT failed: " + error);
+  const bool unknown = ErrorCode(error) == "UNKNOWN";
+  if (unknown && !repeatable_) return OutcomeUnknown(error);
   if (unknown || HadNoEffect(error)) {
-    why_again_ = error;
-    again_slots_.insert(pending.request.slot);
-    again_.push_back(std::move(pending.request));
+    retry_error_ = error;
+    retry_slots_.insert(pending.request.slot);
+    retries_.push_back(std::move(pending.request));
     return {};
   }
-  if (!repeatable_ && HasOvertaken(pending.request)) return Unclear(why_again_);
+  if (!repeatable_ && HasOvertaken(pending.request)) return OutcomeUnknown(retry_error_);
   failing_since_ns_ = 0;
   position_ = pending.request.position;
   return options_.on_answer(pending.request, error);
@@ -214,21 +247,21 @@ Status Pipeline::Settle(Pending pending) {
 
 // A shard refuses single slots, and the order of commands matters only within a slot.
 bool Pipeline::HasOvertaken(const Request& request) const {
-  return options_.reroute ? again_slots_.contains(request.slot) : !again_.empty();
+  return options_.reroute ? retry_slots_.contains(request.slot) : !retries_.empty();
 }
 
 Status Pipeline::Recover(const Status& why) {
-  if (!repeatable_ && written_ > 0) return Unclear(std::string(why.message()));
+  if (!repeatable_ && written_ > 0) return OutcomeUnknown(std::string(why.message()));
   if (!why.ok()) {
     const int64_t now_ns = clock_->MonotonicNs();
     const int64_t timeout_ns = options_.cluster.timeout_ms * 1'000'000;
-    // A failure long after the last one is a new one, also if nothing was sent in between.
+    // A failure long after the previous one restarts the timeout, even if nothing was sent in between.
     if (failing_since_ns_ == 0 || now_ns - recovered_ns_ > timeout_ns) {
       failing_since_ns_ = now_ns;
       PrintNote(std::string(why.message()) + "; trying again");
     }
     if (now_ns - failing_since_ns_ > timeout_ns) return Unavailable(why);
-    std::this_thread::sleep_for(std::chrono::milliseconds(kPauseMs));
+    std::this_thread::sleep_for(std::chrono::milliseconds(kRetryDelayMs));
   }
   client_ = nullptr;
   Result<std::unique_ptr<Client>> client =
@@ -236,17 +269,173 @@ Status Pipeline::Recover(const Status& why) {
   if (!client.ok()) return Unavailable(client.status());
   client_ = std::move(*client);
   recovered_ns_ = clock_->MonotonicNs();
-  std::vector<Request> requests = std::exchange(again_, {});
+  std::vector<Request> requests = std::exchange(retries_, {});
   for (Pending& pending : requests_) {
     if (!pending.selects) requests.push_back(std::move(pending.request));
   }
   requests_.clear();
   written_ = written_bytes_ = bytes_ = 0;
   db_ = 0;
-  again_slots_.clear();
+  retry_slots_.clear();
   if (options_.reroute) options_.reroute(client_.get(), &requests);
   for (Request& request : requests) Push(std::move(request));
   return {};
+}
+
+// --- ShardedPipeline ---
+
+ShardedPipeline::ShardedPipeline(Pipeline::Options options, Clock* clock)
+    : options_(std::move(options)), clock_(clock) {
+  pipelines_[shard::kNoShard] = std::make_unique<Pipeline>(options_, clock_);
+}
+
+Result<Topology> ShardedPipeline::Parse(const Result<Value>& status) const {
+  KIWI_RETURN_IF_ERROR(status.status());
+  return ParseTopology(*status, options_.cluster.connect.tls != nullptr);
+}
+
+Status ShardedPipeline::FindShards() {
+  KIWI_ASSIGN_OR_RETURN(const Topology topology, Parse(first().Ask(0, {"SHARD", "STATUS"})));
+  if (!topology.sharded()) return {};
+  pipelines_.clear();
+  AddPipelines(topology);
+  owners_.assign(kSlotCount, topology.shards.front().id);
+  for (const Shard& owner : topology.shards) {
+    owner.slots.ForEach([&](uint16_t slot) { owners_[slot] = owner.id; });
+  }
+  return {};
+}
+
+void ShardedPipeline::AddPipelines(const Topology& topology) {
+  for (const Shard& added : topology.shards) {
+    if (pipelines_.contains(added.id)) continue;
+    Pipeline::Options options = options_;
+    options.cluster = OptionsFor(added, options_.cluster);
+    options.reroute = [this, id = added.id](Client* leader, std::vector<Pipeline::Request>* all) {
+      Reroute(id, leader, all);
+    };
+    pipelines_[added.id] = std::make_unique<Pipeline>(std::move(options), clock_);
+    pipelines_[added.id]->SetRepeatable(repeatable_);
+  }
+}
+
+void ShardedPipeline::Reroute(shard::ShardId shard, Client* leader,
+                              std::vector<Pipeline::Request>* requests) {
+  const Result<Topology> topology = Parse(leader->Command({"SHARD", "STATUS"}));
+  if (!topology.ok()) return;  // The requests fail again, and lead back here.
+  AddPipelines(*topology);
+  for (const Shard& owner : topology->shards) {
+    owner.slots.ForEach([&](uint16_t slot) {
+      if (owners_[slot] == shard) owners_[slot] = owner.id;
+    });
+  }
+  for (Pipeline::Request& request : std::exchange(*requests, {})) {
+    Pipeline& pipeline = PipelineOf(request.slot);
+    if (&pipeline == pipelines_.at(shard).get()) {
+      requests->push_back(std::move(request));
+    } else {
+      pipeline.Push(std::move(request));
+    }
+  }
+}
+
+Pipeline& ShardedPipeline::PipelineOf(int slot) const {
+  return slot < 0 || !sharded() ? first() : *pipelines_.at(owners_[static_cast<size_t>(slot)]);
+}
+
+void ShardedPipeline::SetRepeatable(bool repeatable) {
+  repeatable_ = repeatable;
+  for (const auto& [id, pipeline] : pipelines_) pipeline->SetRepeatable(repeatable);
+}
+
+void ShardedPipeline::SetPassword(const std::string& password) {
+  options_.cluster.connect.password = password;
+  for (const auto& [id, pipeline] : pipelines_) pipeline->SetPassword(password);
+}
+
+Status ShardedPipeline::Send(Pipeline::Request request) {
+  KIWI_RETURN_IF_ERROR(CheckDatabase(request.db));
+  Pipeline& pipeline = PipelineOf(request.slot);
+  pipeline.Push(std::move(request));
+  if (pipeline.has_batch()) KIWI_RETURN_IF_ERROR(pipeline.Pump(0));
+  while (full()) KIWI_RETURN_IF_ERROR(Pump(1000));
+  return {};
+}
+
+Status ShardedPipeline::Pump(int64_t wait_ms, int other_fd) {
+  if (!sharded()) return first().Pump(wait_ms, other_fd);
+  std::vector<pollfd> fds = {{other_fd, POLLIN, 0}};
+  for (const auto& [id, pipeline] : pipelines_) fds.push_back(pipeline->Interest());
+  const bool connected =
+      std::all_of(fds.begin() + 1, fds.end(), [](pollfd f) { return f.fd >= 0; });
+  if (connected) poll(fds.data(), fds.size(), static_cast<int>(std::min<int64_t>(wait_ms, 1000)));
+  for (const auto& [id, pipeline] : pipelines_) KIWI_RETURN_IF_ERROR(pipeline->Pump(0));
+  return {};
+}
+
+Status ShardedPipeline::Flush() {
+  while (!idle()) KIWI_RETURN_IF_ERROR(Pump(1000));
+  return {};
+}
+
+void ShardedPipeline::Abandon() {
+  for (const auto& [id, pipeline] : pipelines_) pipeline->Abandon();
+}
+
+bool ShardedPipeline::full() const {
+  return std::ranges::any_of(pipelines_, [](const auto& entry) { return entry.second->full(); });
+}
+
+bool ShardedPipeline::idle() const {
+  return std::ranges::all_of(pipelines_, [](const auto& entry) { return entry.second->idle(); });
+}
+
+Result<Replies> ShardedPipeline::AskAll(uint64_t db, const std::vector<Command>& commands) {
+  if (!sharded()) return first().AskAll(db, commands);
+  KIWI_RETURN_IF_ERROR(Flush());
+  while (true) {  // A pipeline that gets nothing but MOVED gives up after the timeout.
+    Result<Replies> replies =
+        AskBySlot(db, commands, [this](int slot) -> Queryable* { return &PipelineOf(slot); });
+    if (replies.status().code() != StatusCode::kBusy) return replies;
+  }
+}
+
+bool ShardedPipeline::Ownership::complete() const {
+  shard::SlotSet all;
+  for (const auto& [id, owned] : slots) all = all | owned;
+  return all == shard::SlotSet::All();
+}
+
+Result<ShardedPipeline::Ownership> ShardedPipeline::ReadOwnership() {
+  Ownership ownership;
+  for (const auto& [id, pipeline] : pipelines_) {
+    KIWI_ASSIGN_OR_RETURN(const Topology topology, Parse(pipeline->Ask(0, {"SHARD", "STATUS"})));
+    AddPipelines(topology);  // New shards have higher ids, so this loop reaches them.
+    ownership.versions += topology.version;
+    if (const Shard* const own = topology.Find(id); own != nullptr)
+      ownership.slots[id] = own->slots;
+  }
+  return ownership;
+}
+
+Status ShardedPipeline::ForEachPart(const PartVisitor& visit) {
+  if (!sharded()) return visit(this);
+  constexpr int kRoundsMin = 3;
+  KIWI_RETURN_IF_ERROR(Flush());
+  const int64_t deadline_ns = clock_->MonotonicNs() + options_.cluster.timeout_ms * 1'000'000;
+  for (int round = 0; round < kRoundsMin || clock_->MonotonicNs() < deadline_ns; ++round) {
+    KIWI_ASSIGN_OR_RETURN(const Ownership before, ReadOwnership());
+    if (!before.complete()) {
+      std::this_thread::sleep_for(std::chrono::milliseconds(100));
+      continue;
+    }
+    for (const auto& [id, pipeline] : pipelines_) KIWI_RETURN_IF_ERROR(visit(pipeline.get()));
+    KIWI_ASSIGN_OR_RETURN(const Ownership after, ReadOwnership());
+    if (before == after) return {};
+  }
+  return {StatusCode::kUnavailable,
+          "the slots of Kiwi keep migrating, or some have no owner; see kiwi-ctl status, and turn "
+          "the balancer off"};
 }
 
 }  // namespace kiwi::ctl

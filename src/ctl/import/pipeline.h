@@ -1,4 +1,5 @@
-// Sends commands to the leader of a cluster, thousands at a time, and reads their replies meanwhile.
+// Sends the commands of an import to Kiwi, thousands at a time, and retries them after a failover where
+// that is safe.
 #pragma once
 
 #include <poll.h>
@@ -6,52 +7,65 @@
 #include <cstdint>
 #include <deque>
 #include <functional>
+#include <map>
 #include <memory>
 #include <set>
 #include <string>
 #include <string_view>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "ctl/cluster_client.h"
-#include "ctl/import/slot_routing.h"
 #include "ctl/queries.h"
+#include "ctl/shards/topology.h"
 
 namespace kiwi::ctl {
 
+inline constexpr int kWithoutSlot = -1;  // The command has no keys, or Kiwi does not know it.
+inline constexpr int kSeveralSlots = -2;
+
+// Returns the slot of the command's keys, kWithoutSlot or kSeveralSlots.
+int SlotOf(const Command& command);
+
+// Sends each command to server_of(SlotOf(command)). Returns the replies in the order of `commands`.
+Result<Replies> AskBySlot(uint64_t db, const std::vector<Command>& commands,
+                          FunctionRef<Queryable*(int slot)> server_of);
+
 using client::AppendCommand;
 
-// One thread. After an error, call Abandon before anything else.
+// A pipelined connection to the leader of one cluster or shard. After an error, call Abandon before any
+// other method. Not thread-safe.
 class Pipeline final : public Queryable {
  public:
-  // Commands that stand together: one, or a whole transaction.
+  // One command, or a whole transaction.
   struct Request {
     std::string bytes;
     int commands = 1;
     uint64_t db = 0;
-    uint64_t db_after = 0;          // where the commands leave the connection
-    int slot = kWithoutSlot;        // Only a cluster with shards needs it.
-    bool is_key = false;            // the RESTORE of a KeyLoader
-    uint64_t position = 0;          // the caller's; see position()
-    std::vector<uint64_t> key_ids;  // The commands name these keys; see ImportJournal.
+    uint64_t db_after = 0;          // The selected database after the commands.
+    int slot = kWithoutSlot;        // Needed only with shards.
+    bool is_key = false;            // A RESTORE from KeyLoader.
+    uint64_t position = 0;          // Chosen by the caller; see position().
+    std::vector<uint64_t> key_ids;  // Journal ids of the affected keys.
   };
   struct Options {
     ClusterClientOptions cluster;
-    // Gets each answered request with the first error among its replies, and must not use the pipeline.
+    // Receives each answered request and the first error among its replies. Must not use the pipeline.
     std::function<Status(const Request&, const std::string& error)> on_answer;
     // Called about once a second while the pipeline sends or waits.
     std::function<void()> on_second;
-    // It is set if the cluster is a shard. After each connection to the leader, it gets all unanswered requests in
-    // their order, and removes those that belong to another shard.
+    // Set only for a shard. Called after each connect with the unanswered requests in order; removes those
+    // that now belong to another shard.
     std::function<void(Client* leader, std::vector<Request>*)> reroute = nullptr;
   };
 
   Pipeline(Options options, Clock* clock);
 
-  // For the requests to come; call it while none is unanswered. Repeatable ones may be executed twice and in any
-  // order, so that they are sent again after a failover. Others are sent again only if certainly none of them was
-  // executed; if that is unknown, the pipeline fails with kAborted.
+  // Declares whether later requests may be executed twice and in any order. Repeatable requests are always
+  // resent after a failover. Others are resent only if none can have been executed; otherwise the pipeline
+  // fails with kAborted. Call this only while idle().
   void SetRepeatable(bool repeatable) { repeatable_ = repeatable; }
-  // kInvalidArgument: the server has no such database. Call this for each one before commands select it.
+  // Returns kInvalidArgument if the server has no such database. Call this before a request selects it.
   Status CheckDatabase(uint64_t db);
 
   // Queues a request, whose database must have been checked. The caller pumps while the pipeline is full.
@@ -60,21 +74,21 @@ class Pipeline final : public Queryable {
   bool has_batch() const { return requests_.size() % 256 == 0 || bytes_ >= kBatchBytesMin; }
   // Returns the events that Pump waits for. The descriptor is negative if Pump has to connect first.
   pollfd Interest() const;
-  // Sends and reads what is possible, then waits until something happens, also to other_fd, or for wait_ms.
+  // Sends without blocking, waits up to wait_ms for the socket or for input on other_fd, and reads replies.
   Status Pump(int64_t wait_ms, int other_fd = -1);
   // Waits for all replies.
   Status Flush();
-  // Sends the commands once all others are answered. A shard's MOVED becomes kBusy, after `reroute`.
+  // Flushes first. On a shard, a MOVED reply runs `reroute` and returns kBusy.
   Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
-  // Waits a little for the requests that are on their way, and drops the others. The connection stays
-  // if possible, because somebody may have changed the password.
+  // Waits briefly for requests in flight, and drops the others. Keeps the connection if possible, because
+  // the password may have changed.
   void Abandon();
   // Sets the password for later connections.
   void SetPassword(const std::string& password) { options_.cluster.connect.password = password; }
 
   bool full() const { return requests_.size() >= kRequestsMax || bytes_ >= kBytesMax; }
-  bool idle() const { return requests_.empty() && again_.empty(); }
-  // Of the last request that was answered.
+  bool idle() const { return requests_.empty() && retries_.empty(); }
+  // Returns the position of the last answered request.
   uint64_t position() const { return position_; }
 
  private:
@@ -84,37 +98,92 @@ class Pipeline final : public Queryable {
 
   struct Pending {
     Request request;
-    bool selects = false;  // a SELECT that the pipeline added
+    bool selects = false;  // A SELECT that the pipeline added.
     int replies = 0;
-    std::string error;  // the first one among the replies
+    std::string error;  // The first error among the replies.
   };
 
   void Tick();
   Status Write();
   Status Read();
   Status Settle(Pending pending);
-  // Returns true if a request that must precede this one is still to be sent again.
+  // Returns true if a request that must precede this one is waiting for a retry.
   bool HasOvertaken(const Request& request) const;
-  // Connects, and sends what is unanswered again, unless it may have been executed and must not be twice.
+  // Reconnects and requeues the unanswered requests. Fails if they are not repeatable and may have run.
   Status Recover(const Status& why);
 
   Options options_;
   Clock* const clock_;
   std::unique_ptr<Client> client_;
   bool repeatable_ = true;
-  std::set<uint64_t> databases_;  // that exist
-  std::deque<Pending> requests_;  // in order; the first written_ are on their way
+  std::set<uint64_t> databases_;  // Known to exist.
+  std::deque<Pending> requests_;  // In order; the first written_ are in flight.
   size_t written_ = 0;
-  size_t written_bytes_ = 0;    // of the next one
-  size_t bytes_ = 0;            // of all
-  uint64_t db_ = 0;             // that the connection will have selected behind them
-  std::vector<Request> again_;  // failed without an effect; while there are any, no others are sent
-  std::set<int> again_slots_;
-  std::string why_again_;
-  int64_t failing_since_ns_ = 0;  // 0: the last reply was fine
+  size_t written_bytes_ = 0;      // Sent part of requests_[written_].
+  size_t bytes_ = 0;              // Total size of requests_.
+  uint64_t db_ = 0;               // The selected database after all of requests_.
+  std::vector<Request> retries_;  // Failed without effect. Nothing else is sent meanwhile.
+  std::set<int> retry_slots_;
+  std::string retry_error_;
+  int64_t failing_since_ns_ = 0;  // 0 if the last request succeeded.
   int64_t recovered_ns_ = 0;
   int64_t second_ns_ = 0;
   uint64_t position_ = 0;
+};
+
+// Routes requests by slot to one Pipeline for each shard. Methods without a comment apply the Pipeline
+// method of the same name to all shards. Commands without keys go to the first shard.
+//
+// All unanswered requests of a slot are in one pipeline, which keeps their order. A slot therefore moves to
+// another pipeline only while its own one reconnects, and its requests move with it. Not thread-safe.
+class ShardedPipeline final : public Queryable {
+ public:
+  ShardedPipeline(Pipeline::Options options, Clock* clock);
+
+  // Asks a cluster in cluster mode for its shards. Call this before the first request.
+  Status FindShards();
+  bool sharded() const { return !owners_.empty(); }
+
+  void SetRepeatable(bool repeatable);
+  void SetPassword(const std::string& password);
+  Status CheckDatabase(uint64_t db) { return first().CheckDatabase(db); }
+  // Queues a request, and blocks while any pipeline is full.
+  Status Send(Pipeline::Request request);
+  Status Pump(int64_t wait_ms, int other_fd = -1);
+  Status Flush();
+  void Abandon();
+  Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
+  // Visits all shards again if slots have migrated meanwhile, because their keys may have been missed.
+  Status ForEachPart(const PartVisitor& visit) override;
+
+  bool full() const;
+  bool idle() const;
+  // Meaningless with shards, whose replies overtake each other.
+  uint64_t position() const { return first().position(); }
+
+ private:
+  // The slots that each shard reports as its own.
+  struct Ownership {
+    std::map<shard::ShardId, shard::SlotSet> slots;
+    int64_t versions = 0;  // Sum of the directory versions. Rises if slots leave and return.
+
+    bool complete() const;
+    bool operator==(const Ownership&) const = default;
+  };
+
+  Pipeline& first() const { return *pipelines_.begin()->second; }
+  Pipeline& PipelineOf(int slot) const;
+  Result<Topology> Parse(const Result<Value>& status) const;
+  void AddPipelines(const Topology& topology);
+  // Asks the leader of `shard` where its slots are now, and passes on the requests of those that have left.
+  void Reroute(shard::ShardId shard, Client* leader, std::vector<Pipeline::Request>* requests);
+  Result<Ownership> ReadOwnership();
+
+  Pipeline::Options options_;
+  Clock* const clock_;
+  bool repeatable_ = true;
+  std::map<shard::ShardId, std::unique_ptr<Pipeline>> pipelines_;
+  std::vector<shard::ShardId> owners_;  // By slot; empty without shards.
 };
 
 }  // namespace kiwi::ctl

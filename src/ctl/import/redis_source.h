@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "client/client.h"
-#include "ctl/import/command_reader.h"
+#include "ctl/import/replayer.h"
 #include "ctl/member.h"
 #include "ctl/queries.h"
 

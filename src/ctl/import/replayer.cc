@@ -1,25 +1,103 @@
 #include "ctl/import/replayer.h"
 
+#include <hiredis/hiredis.h>
+
 #include <array>
 #include <cstdlib>
+#include <map>
+#include <new>
+#include <span>
 #include <utility>
 
+#include "base/hash.h"
 #include "base/numbers.h"
 #include "base/text.h"
 #include "commands/core/command.h"
-#include "ctl/import/command_reader.h"
 #include "ctl/import/held_expiry.h"
-#include "ctl/import/import_journal.h"
-#include "ctl/import/slot_routing.h"
+#include "ctl/import/pipeline.h"
+#include "ctl/import/report.h"
 
 namespace kiwi::ctl {
+
+// --- Parsing ---
+
 namespace {
 
-// Removes the options of XADD and XTRIM that the source has dealt with:
-// - It sends "MAXLEN = 7 LIMIT 100" for what a client asked with "~", and has counted what the
-//   limit left. Only a replica accepts the two together.
-// - With IDMP, it replaces the id "*" unless the entry is a duplicate. Returns false for a duplicate.
-// - KEEPREF is the default.
+constexpr size_t kLengthLineBytesMax = 32;
+
+Status NotACommand(const std::string& reason) {
+  return {StatusCode::kCorruption, "expected a command: " + reason};
+}
+
+}  // namespace
+
+CommandReader::CommandReader() : reader_(redisReaderCreate(), redisReaderFree) {
+  if (reader_ == nullptr) throw std::bad_alloc();
+}
+
+void CommandReader::Feed(std::string_view bytes) {
+  redisReaderFeed(reader_.get(), bytes.data(), bytes.size());  // Next reports a failure.
+  fed_bytes_ += bytes.size();
+}
+
+std::string_view CommandReader::Unparsed() const {
+  return {reader_->buf + reader_->pos, reader_->len - reader_->pos};
+}
+
+Result<bool> CommandReader::Next(std::vector<std::string>* args) {
+  if (reader_->err != 0) return NotACommand(reader_->errstr);
+  if (!within_command_) {
+    // A master may send newlines between commands, and an AOF has lines such as "#TS:1700000000".
+    // hiredis would reject both.
+    while (Unparsed().starts_with('\n') || Unparsed().starts_with('#')) {
+      const size_t line_end = Unparsed().find('\n');
+      if (line_end == std::string_view::npos) return false;
+      reader_->pos += line_end + 1;
+    }
+    if (Unparsed().empty()) return false;
+  }
+
+  void* parsed = nullptr;
+  if (redisReaderGetReply(reader_.get(), &parsed) != REDIS_OK) return NotACommand(reader_->errstr);
+  within_command_ = parsed == nullptr;
+  if (within_command_) {
+    // hiredis would buffer a line without an end forever.
+    const std::string_view line = Unparsed().substr(0, Unparsed().find('\n'));
+    if (line.size() >= kLengthLineBytesMax) return NotACommand("a length has too many digits");
+    return false;
+  }
+
+  const std::unique_ptr<redisReply, void (*)(void*)> array(static_cast<redisReply*>(parsed),
+                                                           freeReplyObject);
+  if (array->type != REDIS_REPLY_ARRAY || array->elements == 0) {
+    return NotACommand("expected an array of arguments");
+  }
+  args->clear();
+  for (const redisReply* arg : std::span(array->element, array->elements)) {
+    if (arg->type != REDIS_REPLY_STRING) return NotACommand("an argument is not a string");
+    args->emplace_back(arg->str, arg->len);
+  }
+  bytes_ = fed_bytes_ - Unparsed().size();
+  return true;
+}
+
+std::vector<std::vector<std::string>> DecodeCommands(std::string_view bytes) {
+  CommandReader reader;
+  reader.Feed(bytes);
+  std::vector<std::vector<std::string>> commands;
+  for (std::vector<std::string> args; reader.Next(&args).value();) commands.push_back(args);
+  return commands;
+}
+
+// --- Translating and replaying ---
+
+namespace {
+
+// Removes the options of XADD and XTRIM that the source has already applied. Returns false for a duplicate.
+// - LIMIT: the source rewrites an approximate trim as "MAXLEN = 7 LIMIT 100", which only a replica accepts.
+//   The length already accounts for the limit.
+// - IDMP: the source replaces the id "*", unless the entry is a duplicate.
+// - KEEPREF: the default.
 bool DropStreamOptions(Command* command) {
   Command& args = *command;
   bool idempotent = false;
@@ -39,7 +117,7 @@ bool DropStreamOptions(Command* command) {
                EqualsLower(option, "acked")) {
       ++i;
     } else {
-      return !idempotent || option != "*";  // This is the id of the new entry.
+      return !idempotent || option != "*";  // The id of the new entry.
     }
     if (i + dropped > args.size()) break;
     const auto at = args.begin() + static_cast<ptrdiff_t>(i);
@@ -60,11 +138,11 @@ void DropSetCondition(Command* command) {
   }
 }
 
-// Servers before Valkey 9 take hexadecimal scores, and send them on. In ZADD and ZINCRBY, every second
+// Servers before Valkey 9 accept hexadecimal scores, and replicate them. In ZADD and ZINCRBY, every second
 // argument from the end is a score or an option.
 void MakeScoresDecimal(Command* command) {
-  for (size_t behind = command->size(); behind >= 4; behind -= 2) {
-    std::string& text = (*command)[behind - 2];
+  for (size_t size = command->size(); size >= 4; size -= 2) {
+    std::string& text = (*command)[size - 2];
     if (text.find_first_of("xX") == std::string::npos) continue;
     char* end = nullptr;
     const double score = std::strtod(text.c_str(), &end);
@@ -72,6 +150,28 @@ void MakeScoresDecimal(Command* command) {
     std::array<char, kMaxDoubleChars> digits;
     text.assign(digits.data(), FormatDouble(digits.data(), score));
   }
+}
+
+// Before Redis 7.0, LREM accepts the one count that cannot be negated.
+void ClampRemoveCount(Command* command) {
+  if ((*command)[2] == std::to_string(INT64_MIN)) (*command)[2] = std::to_string(-INT64_MAX);
+}
+
+// Splits a replicated DEL, UNLINK, MSET or MSETNX into one command for each slot. Returns others unchanged.
+std::vector<Command> SplitBySlot(Command command) {
+  // A source replicates MSETNX only if it has set all keys.
+  const bool sets = EqualsLower(command[0], "mset") || EqualsLower(command[0], "msetnx");
+  const bool deletes = EqualsLower(command[0], "del") || EqualsLower(command[0], "unlink");
+  if (!deletes && !(sets && command.size() % 2 == 1)) return {std::move(command)};
+  std::vector<Command> parts;
+  std::map<uint16_t, size_t> part_of_slot;
+  for (size_t i = 1; i < command.size(); ++i) {
+    const auto [part, is_new] = part_of_slot.try_emplace(KeySlot(command[i]), parts.size());
+    if (is_new) parts.push_back({command[0]});
+    parts[part->second].push_back(std::move(command[i]));
+    if (sets) parts[part->second].push_back(std::move(command[++i]));
+  }
+  return parts;
 }
 
 bool ChangesWholeDatabases(const std::string& name) {
@@ -105,6 +205,8 @@ bool TranslateCommand(Command* command) {
     DropSetCondition(command);
   } else if (EqualsLower(args[0], "zadd") || EqualsLower(args[0], "zincrby")) {
     MakeScoresDecimal(command);
+  } else if (EqualsLower(args[0], "lrem") && args.size() == 4) {
+    ClampRemoveCount(command);
   }
   return !EqualsLower(args[0], "ping");
 }

@@ -1,30 +1,64 @@
-// Sends the commands of a replication stream or an AOF to Kiwi, in order and with held expiry times.
+// Parses the commands of a replication stream or an AOF, and replays them in Kiwi.
 #pragma once
 
 #include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
 
 #include "base/clock.h"
-#include "ctl/import/dispatcher.h"
-#include "ctl/import/import_report.h"
+#include "base/status.h"
+#include "ctl/import/pipeline.h"
+#include "ctl/import/report.h"
+
+struct redisReader;
 
 namespace kiwi::ctl {
+
+// Splits a replication stream or an AOF into commands, and counts the replication offset. Not thread-safe.
+class CommandReader {
+ public:
+  CommandReader();
+
+  // Copies the next bytes of the stream.
+  void Feed(std::string_view bytes);
+  // Stores the next command in *args. Returns false if more bytes are needed, and kCorruption if the stream
+  // holds anything but arrays of strings.
+  Result<bool> Next(std::vector<std::string>* args);
+  // Returns the length of the stream up to the end of the last command that Next returned.
+  uint64_t bytes() const { return bytes_; }
+  // Returns true if the stream so far ends within a command. Valid after Next has returned false.
+  bool within_command() const { return within_command_; }
+
+ private:
+  std::string_view Unparsed() const;
+
+  std::unique_ptr<redisReader, void (*)(redisReader*)> reader_;
+  bool within_command_ = false;
+  uint64_t fed_bytes_ = 0;
+  uint64_t bytes_ = 0;
+};
+
+// Returns the commands that AppendCommand has encoded.
+std::vector<std::vector<std::string>> DecodeCommands(std::string_view bytes);
 
 // Rewrites a command that only the source's own replicas accept into one with the same effect in
 // Kiwi. Returns false if the command concerns nothing that Kiwi stores.
 bool TranslateCommand(Command* command);
 
-// One thread.
+// Sends commands to Kiwi in order, with held expiry times (held_expiry.h). Not thread-safe.
 class Replayer {
  public:
-  Replayer(Dispatcher* pipeline, ImportReport* report, Clock* clock)
+  Replayer(ShardedPipeline* pipeline, ImportReport* report, Clock* clock)
       : pipeline_(pipeline), report_(report), clock_(clock) {}
 
   // Sends a command, or keeps it until its transaction is complete. `position` is where the command
   // ends; see Pipeline::position.
   Status Add(Command command, uint64_t position = 0);
-  // Makes Add fail at a command that empties or swaps databases, because they hold keys of others.
+  // Makes Add fail at FLUSHALL, FLUSHDB and SWAPDB. Use this if Kiwi also holds keys from elsewhere.
   void ProtectDatabases() { protects_databases_ = true; }
-  // Makes Add leave out FUNCTION commands, because they come from another master of the same cluster.
+  // Makes Add drop FUNCTION commands. Use this if another master of the same cluster supplies them.
   void SkipFunctions() { skips_functions_ = true; }
   // Starts again in database 0, and drops an incomplete transaction.
   void Reset();
@@ -33,16 +67,16 @@ class Replayer {
   uint64_t commands() const { return commands_; }
 
  private:
-  // Notes the slot of a command of request_.
+  // Merges the command's slot into request_.
   void NoteSlot(const Command& command);
   // Sends the commands of a request that no single shard can execute.
   Status SendApart(const Pipeline::Request& request);
 
-  Dispatcher* const pipeline_;
+  ShardedPipeline* const pipeline_;
   ImportReport* const report_;
   Clock* const clock_;
-  uint64_t db_ = 0;                           // The source has selected this database.
-  Pipeline::Request request_{.commands = 0};  // This holds an incomplete transaction.
+  uint64_t db_ = 0;                           // The source's selected database.
+  Pipeline::Request request_{.commands = 0};  // An incomplete transaction.
   bool scattered_ = false;                    // request_ needs SendApart.
   uint64_t commands_ = 0;
   bool protects_databases_ = false;

@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/numbers.h"
-#include "ctl/import/slot_routing.h"
+#include "ctl/import/pipeline.h"
 #include "ctl/shards/topology.h"
 
 namespace kiwi::ctl {

@@ -43,8 +43,8 @@ bool MayDoEverything(const UserRules& rules) {
          std::ranges::none_of(rules, restricts);
 }
 
-// Removes the rules that name a command or a category which Kiwi does not have. Neither allowing nor
-// denying that has an effect. A rule may be the first or the last word of a selector.
+// Removes the rules that name a command or a category which Kiwi does not have. Such rules have no
+// effect. A rule may be the first or the last word of a selector.
 Result<UserRules> WithoutUnknownCommands(Queryable* kiwi, UserRules rules, ImportReport* report) {
   KIWI_ASSIGN_OR_RETURN(const Value categories, kiwi->Ask(0, {"ACL", "CAT"}));
   for (std::string& rule : rules) {
@@ -76,7 +76,7 @@ Result<UserRules> WithoutUnknownCommands(Queryable* kiwi, UserRules rules, Impor
 
 Status UserCopier::Check() {
   KIWI_ASSIGN_OR_RETURN(const Value theirs, source_->Ask(0, {"ACL", "LIST"}));
-  if (theirs.text.starts_with("NOPERM")) {
+  if (IsError(theirs, {"NOPERM"})) {
     report_->Miss("the users (see --skip-users)", theirs.text);
     return {};
   }
@@ -129,7 +129,7 @@ Status UserCopier::Copy() {
       report_->Warn("the user " + name + " is copied last, because the import itself uses it");
     }
   }
-  // Users that the source has deleted meanwhile go as well, unless Kiwi had them before.
+  // Delete the users that the source has deleted, unless Kiwi had them before the import.
   for (const auto& [name, rules] : Users(handled_)) {
     if (wanted_.contains(name) || before_.contains(name)) continue;
     KIWI_ASSIGN_OR_RETURN(const Value reply, kiwi_->Ask(0, {"ACL", "DELUSER", name}));
@@ -146,7 +146,7 @@ Status UserCopier::CopyAll() {
 }
 
 bool UserCopier::YieldsToKiwi(const std::string& name, const Rules& rules, bool is_first) {
-  // The journal may be older than the cluster, so it never keeps a password from `default`.
+  // `default` ignores the journal, which may be older than the cluster and would leave it without a password.
   if (name == kDefaultUser) {
     if (!NeedsNoPassword(rules) || MayDoEverything(before_[name])) return false;
     report_->Warn("Kiwi keeps its restricted user default, because the source's has no password");

@@ -1,4 +1,6 @@
-#include "ctl/import/source_fence.h"
+#include "ctl/import/fence.h"
+
+#include <poll.h>
 
 #include <algorithm>
 #include <chrono>
@@ -6,12 +8,137 @@
 #include <sstream>
 #include <thread>
 #include <utility>
+#include <vector>
 
 #include "base/mutex.h"
 #include "base/numbers.h"
+#include "base/process.h"
 #include "ctl/import/source_cluster.h"
 
 namespace kiwi::ctl {
+
+// --- Sentinels ---
+
+namespace {
+
+constexpr int64_t kSentinelReplyMs = 3000;
+constexpr auto kHelloPatience = std::chrono::seconds(10);
+constexpr uint64_t kFailoverDelayMs = uint64_t{24} * 3600 * 1000;
+// Must exceed kHoldMs, for which a killed import can leave a Sentinel without replies.
+constexpr uint64_t kDownAfterMsMin = 5000;
+
+uint64_t DownAfterMs(const client::Value& master) {
+  uint64_t ms = 0;
+  return ParseUint64(master["down-after-milliseconds"].text, &ms) ? ms : 0;
+}
+
+}  // namespace
+
+Status Sentinels::Find(const SourceAddress& master, size_t count) {
+  connect_ = master.connect;
+  connect_.user.clear();
+  connect_.password = ReadSecretVariable("KIWI_IMPORT_SENTINEL_AUTH");
+  KIWI_ASSIGN_OR_RETURN(
+      const MemberConnection listener,
+      ConnectToMember({master.address, master.identity}, master.connect, kSentinelReplyMs));
+  KIWI_ASSIGN_OR_RETURN(const client::Value subscribed,
+                        listener.client->Command({"SUBSCRIBE", "__sentinel__:hello"}));
+  if (subscribed.error) {
+    return {StatusCode::kInvalidArgument, "cannot find the Sentinels: " + subscribed.text};
+  }
+  const auto deadline = std::chrono::steady_clock::now() + kHelloPatience;
+  while (sentinels_.size() < count) {
+    if (std::chrono::steady_clock::now() > deadline) {
+      return {StatusCode::kUnavailable,
+              "a Sentinel of the source does not announce itself; if an earlier cutover has "
+              "paused the source, see --unpause"};
+    }
+    pollfd ready = {listener.client->fd(), POLLIN, 0};
+    poll(&ready, 1, 100);
+    Replies messages;
+    KIWI_RETURN_IF_ERROR(listener.client->ReadReplies(&messages));
+    for (const client::Value& message : messages) {
+      if (message.items.size() == 3) NoteHello(message.items[2].text);
+    }
+  }
+  for (const auto& [id, sentinel] : sentinels_) {
+    KIWI_RETURN_IF_ERROR(Visit(sentinel, [](auto&&...) { return Status(); }));
+  }
+  return {};
+}
+
+// A hello reads: host, port, id, epoch, and the master's name, host, port and epoch.
+void Sentinels::NoteHello(const std::string& hello) {
+  std::vector<std::string> fields;
+  std::istringstream text(hello);
+  for (std::string field; std::getline(text, field, ',');) fields.push_back(field);
+  if (fields.size() != 8) return;
+  const Result<Address> address = ParseAddress(fields[0] + ":" + fields[1]);
+  if (!address.ok()) return;
+  sentinels_[fields[2]] = {.member = {*address, {ServerIdentity::Kind::kSentinel, fields[2]}},
+                           .master_name = fields[4]};
+}
+
+Status Sentinels::Visit(const Sentinel& sentinel, const Visitor& visit) const {
+  const Result<MemberConnection> connection =
+      ConnectToMember(sentinel.member, connect_, kSentinelReplyMs);
+  const bool refused = connection.status().code() == StatusCode::kInvalidArgument;
+  KIWI_RETURN_IF_ERROR(connection.status().WithContext(
+      refused ? "cannot log in to a Sentinel (KIWI_IMPORT_SENTINEL_AUTH)"
+              : "cannot reach a Sentinel"));
+  client::Client* const client = connection->client.get();
+  KIWI_ASSIGN_OR_RETURN(const client::Value master,
+                        client->Command({"SENTINEL", "MASTER", sentinel.master_name}));
+  const Status status = master.error ? Status(StatusCode::kInvalidArgument, master.text)
+                                     : visit(sentinel, client, master);
+  return status.WithContext("the Sentinel at " + sentinel.member.address.ToString());
+}
+
+Status Sentinels::VisitAll(const Visitor& visit) {
+  Status first;
+  size_t gone = 0;
+  for (const auto& [id, sentinel] : sentinels_) {
+    const Status status = Visit(sentinel, visit);
+    if (status.code() == StatusCode::kNetwork && ++gone < sentinels_.size()) {
+      report_->Warn(std::string(status.message()));
+    } else if (first.ok()) {
+      first = status;
+    }
+  }
+  return first;
+}
+
+Status Sentinels::Check(const std::string& run_id) {
+  return VisitAll([&run_id](const Sentinel& sentinel, client::Client*,
+                            const client::Value& master) -> Status {
+    if (master["runid"].text != run_id ||
+        master["flags"].text.find("failover_in_progress") != std::string::npos) {
+      return {StatusCode::kAborted, "a failover has begun; import from the new master"};
+    }
+    if (DownAfterMs(master) >= kDownAfterMsMin) return {};
+    return {StatusCode::kInvalidArgument, "a pause could start a failover; run SENTINEL SET " +
+                                              sentinel.master_name + " down-after-milliseconds " +
+                                              std::to_string(kDownAfterMsMin) +
+                                              " on each Sentinel"};
+  });
+}
+
+Status Sentinels::DelayFailover(bool delay) {
+  return VisitAll([delay](const Sentinel& sentinel, client::Client* client,
+                          const client::Value& master) -> Status {
+    uint64_t ms = DownAfterMs(master);
+    if (ms > kFailoverDelayMs) ms -= kFailoverDelayMs;
+    if (delay) ms += kFailoverDelayMs;
+    KIWI_ASSIGN_OR_RETURN(const client::Value reply,
+                          client->Command({"SENTINEL", "SET", sentinel.master_name,
+                                           "down-after-milliseconds", std::to_string(ms)}));
+    if (!reply.error) return {};
+    return {StatusCode::kInvalidArgument, "SENTINEL SET fails: " + reply.text};
+  });
+}
+
+// --- SourceFence ---
+
 namespace {
 
 using client::Value;
@@ -33,7 +160,7 @@ Address AddressOfFields(const std::string& host, const std::string& port) {
   return {host, ParseUint64(port, &number) ? static_cast<int>(number) : 0};
 }
 
-// Leaves out those without a port, such as imports: they serve no clients, and nobody can promote them.
+// Skips replicas without a port, such as imports: they serve no clients, and cannot be promoted.
 std::vector<Member> ListReplicas(const std::string& info) {
   const ServerIdentity stream = {ServerIdentity::Kind::kStream, InfoField(info, "master_replid")};
   std::vector<Member> replicas;
@@ -45,7 +172,7 @@ std::vector<Member> ListReplicas(const std::string& info) {
   return replicas;
 }
 
-// A Sentinel has two connections. The subscribed one shows it while the other one is closed.
+// A Sentinel has two connections. The subscribed one reveals it even while the other one is closed.
 bool IsSentinelConnection(const std::string& name) {
   return name.starts_with("sentinel-") && (name.ends_with("-cmd") || name.ends_with("-pubsub"));
 }
@@ -102,7 +229,7 @@ class SourceFence::Guard {
   bool streamed() const { return streamed_; }
   bool was_replica() const { return was_replica_; }
 
-  // The methods below tell what the last renewal has seen.
+  // These accessors return the state at the last renewal.
   bool is_replica() const { return IsReplica(info()); }
   std::string info() const {
     const MutexLock lock(mu_);
@@ -191,7 +318,7 @@ class SourceFence::Guard {
 
   const SourceFence* const fence_;
   const SourceAddress address_;
-  const bool streamed_;  // The import reads this server's replication stream.
+  const bool streamed_;  // The import reads this server's data.
   const bool was_replica_;
 
   mutable Mutex mu_;
@@ -199,7 +326,7 @@ class SourceFence::Guard {
   RedisSource server_ KIWI_GUARDED_BY(mu_);
   ServerState state_ KIWI_GUARDED_BY(mu_);
   std::string info_ KIWI_GUARDED_BY(mu_);
-  std::set<std::string> sentinels_ KIWI_GUARDED_BY(mu_);  // The names of their connections.
+  std::set<std::string> sentinels_ KIWI_GUARDED_BY(mu_);  // Connection names, without the suffix.
   bool ending_ KIWI_GUARDED_BY(mu_) = false;
   std::thread thread_;
 };
@@ -247,7 +374,8 @@ Result<std::string> SourceFence::AddGuard(const SourceAddress& address, bool str
   std::string run_id = process.identity.id;
   if (run_id.empty()) {
     return Status(StatusCode::kInvalidArgument,
-                  address.address.ToString() + " tells no run_id: " + info.text.substr(0, 200));
+                  address.address.ToString() +
+                      (info.error ? " refuses INFO: " + info.text : " reports no run_id"));
   }
   if (std::ranges::count(guards_, run_id, &Guard::run_id) == 0) {
     guards_.push_back(std::make_unique<Guard>(this, process, info.text, streamed));
@@ -255,7 +383,7 @@ Result<std::string> SourceFence::AddGuard(const SourceAddress& address, bool str
   return run_id;
 }
 
-// A server's own names are noted, because the address under which the others list it may not lead to it.
+// Also records the guarded server's own ids, because the address under which others list it may be wrong.
 Result<std::vector<Member>> SourceFence::Neighbours(Guard* guard) {
   std::vector<Member> members;
   if (options_.is_kiwi) {

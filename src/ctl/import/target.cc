@@ -1,4 +1,4 @@
-#include "ctl/import/import_target.h"
+#include "ctl/import/target.h"
 
 #include <unistd.h>
 
@@ -6,18 +6,149 @@
 #include <cstdio>
 #include <iterator>
 #include <nlohmann/json.hpp>
+#include <utility>
 
+#include "base/hash.h"
+#include "base/numbers.h"
 #include "base/split_args.h"
-#include "ctl/import/command_reader.h"
 #include "ctl/import/held_expiry.h"
+#include "ctl/import/replayer.h"
 #include "ctl/output.h"
+#include "rdb/format/encoding.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
+
+// --- KeyLoader ---
+
+namespace {
+
+// Existing keys are compared in batches of this size. Each key counts as at least kKeyBytesMin.
+constexpr size_t kBatchBytes = size_t{4} << 20;
+constexpr size_t kKeyBytesMin = size_t{8} << 10;
+
+}  // namespace
+
+std::string EntryName(const rdb::FileEntry& entry) {
+  return entry.kind == rdb::FileEntry::Kind::kKey ? KeyName(entry.db, entry.key)
+                                                  : "an entry without a key";
+}
+
+uint64_t KeyLoader::Counts::AllKeys() const {
+  uint64_t all = 0;
+  for (const auto& [db, count] : keys) all += count;
+  return all;
+}
+
+Status KeyLoader::Add(rdb::FileEntry entry) {
+  if (!entry.unsupported.empty()) return report_->Refuse(EntryName(entry), entry.unsupported);
+  if (!entry.dropped.empty()) report_->Warn(entry.dropped);
+  if (entry.kind == rdb::FileEntry::Kind::kLibrary) return AddLibrary(entry.value);
+  if (entry.expires_at_ms != 0 && options_.hold_expiry) {
+    entry.expires_at_ms = HeldTime(std::max<int64_t>(entry.expires_at_ms, 1));
+  } else if (entry.expires_at_ms != 0 && entry.expires_at_ms <= clock_->WallMs()) {
+    ++counts_.expired;
+    return {};
+  }
+  entry.value = rdb::SealPayload(std::move(entry.value));
+  if (journal_->MayHaveHad(entry.db, entry.key)) {
+    NoteExisting(entry.db, std::move(entry.key),
+                 {std::move(entry.value), ReleasedTime(entry.expires_at_ms)});
+  } else {
+    KIWI_RETURN_IF_ERROR(Restore(std::move(entry)));
+  }
+  return existing_bytes_ < kBatchBytes ? Status() : Flush();
+}
+
+Status KeyLoader::Restore(rdb::FileEntry entry) {
+  if (options_.hold_expiry) HoldFieldExpiries(&entry.value);
+  const std::string ttl = std::to_string(entry.expires_at_ms);
+  const std::string use = std::to_string(std::max(entry.idle_s, entry.frequency));
+  std::vector<std::string_view> command = {"RESTORE", entry.key, ttl, entry.value, "ABSTTL"};
+  if (options_.replace_keys) command.emplace_back("REPLACE");
+  if (entry.idle_s >= 0) command.insert(command.end(), {"IDLETIME", use});
+  if (entry.idle_s < 0 && entry.frequency >= 0) command.insert(command.end(), {"FREQ", use});
+  Pipeline::Request request{
+      .db = entry.db, .db_after = entry.db, .slot = KeySlot(entry.key), .is_key = true};
+  AppendCommand(command, &request.bytes);
+  request.key_ids = {ImportJournal::KeyId(entry.db, entry.key)};
+  return pipeline_->Send(std::move(request));
+}
+
+Status KeyLoader::AddLibrary(const std::string& code) {
+  if (!libraries_.insert(ImportJournal::LibraryId(code)).second) return {};
+  const std::string name = "the library " + code.substr(0, code.find('\n'));
+  if (journal_->Had(ImportJournal::LibraryId(code))) {
+    report_->Warn("an earlier import has copied " + name +
+                  ", so Kiwi keeps what it has now (see --replace)");
+    return {};
+  }
+  Command load = {"FUNCTION", "LOAD", "REPLACE", code};
+  if (!options_.replace_libraries) {
+    KIWI_ASSIGN_OR_RETURN(const auto libraries, FunctionLibraries(pipeline_));
+    if (std::ranges::none_of(libraries, [&](const auto& known) { return known.second == code; })) {
+      load = {"FUNCTION", "LOAD", code};
+    }
+  }
+  KIWI_ASSIGN_OR_RETURN(const Value reply, pipeline_->Ask(0, load));
+  if (reply.error) return report_->Refuse(name, reply.text);
+  journal_->Add(ImportJournal::LibraryId(code));
+  journal_->Flush();
+  ++counts_.libraries;
+  return {};
+}
+
+Status KeyLoader::OnAnswer(const Pipeline::Request& request, const std::string& error) {
+  if (error.empty()) {
+    ++counts_.keys[request.db];
+    return {};
+  }
+  Command restore = std::move(DecodeCommands(request.bytes).front());
+  if (ErrorCode(error) != "BUSYKEY") return report_->Refuse(KeyName(request.db, restore[1]), error);
+  int64_t at_ms = 0;
+  ParseInt64(restore[2], &at_ms);
+  NoteExisting(request.db, std::move(restore[1]), {std::move(restore[3]), ReleasedTime(at_ms)});
+  return {};
+}
+
+void KeyLoader::NoteExisting(uint64_t db, std::string key, KeyState wanted) {
+  existing_bytes_ += std::max(kKeyBytesMin, key.size() + wanted.payload.size());
+  existing_[db].keys.push_back(std::move(key));
+  existing_[db].wanted.push_back(std::move(wanted));
+}
+
+Status KeyLoader::Flush() {
+  KIWI_RETURN_IF_ERROR(pipeline_->Flush());
+  return CompareExisting();
+}
+
+Status KeyLoader::CompareExisting() {
+  existing_bytes_ = 0;
+  for (const auto& [db, existing] : std::exchange(existing_, {})) {
+    KIWI_ASSIGN_OR_RETURN(const auto found,
+                          ReadKeyStates(pipeline_, db, existing.keys, /*durations=*/false, 0));
+    for (size_t i = 0; i < found.size(); ++i) {
+      const std::string difference = Difference(existing.wanted[i], found[i], clock_->WallMs());
+      if (difference.empty()) {
+        ++counts_.keys[db];
+        continue;
+      }
+      ++counts_.conflicts;
+      const char* const why = found[i].payload.empty()
+                                  ? "; it had arrived, so a client may have deleted it"
+                                  : "; Kiwi keeps its own, which may be newer";
+      report_->Miss(KeyName(db, existing.keys[i]), difference + why + " (see --replace)");
+    }
+  }
+  return {};
+}
+
+// --- ImportTarget ---
+
 namespace {
 
 constexpr int64_t kProgressNs = 2'000'000'000;
-constexpr int64_t kFollowerReplyMs = 10'000;
+constexpr int64_t kNodeReplyMs = 10'000;
 
 // Returns the name and the first argument of each command.
 std::string CommandNames(const Pipeline::Request& request) {
@@ -57,9 +188,9 @@ ImportTarget::ImportTarget(const ImportOptions& options, const std::atomic<bool>
 
 Status ImportTarget::Connect(const std::string& source_password) {
   Result<Value> info = pipeline_.Ask(0, {"INFO"});
-  if (info.status().message().find("NOAUTH") != std::string::npos && !source_password.empty()) {
+  if (!info.ok() && !source_password.empty() && NeedsPassword(source_password)) {
     pipeline_.SetPassword(source_password);
-    if (Result<Value> again = pipeline_.Ask(0, {"INFO"}); again.ok()) info = std::move(again);
+    info = pipeline_.Ask(0, {"INFO"});
   }
   KIWI_RETURN_IF_ERROR(info.status());
   if (info->error) return {StatusCode::kInvalidArgument, "Kiwi refuses INFO: " + info->text};
@@ -72,6 +203,15 @@ Status ImportTarget::Connect(const std::string& source_password) {
   fingerprint_ = ClusterFingerprint(status);
   cluster_id_ = status["cluster_id"].text;
   return pipeline_.ForEachPart([this](Queryable* part) { return NoteMembers(part); });
+}
+
+bool ImportTarget::NeedsPassword(const std::string& password) const {
+  return std::ranges::any_of(options_.cluster.nodes, [&](const Address& node) {
+    const auto client = Client::Connect(node, options_.cluster.connect, kNodeReplyMs);
+    if (!client.ok()) return false;
+    const Result<Replies> replies = (*client)->Commands({{"PING"}, {"AUTH", password}});
+    return replies.ok() && IsError(replies->front(), {"NOAUTH"}) && !replies->back().error;
+  });
 }
 
 // A shard may be visited twice.
@@ -116,7 +256,7 @@ bool ImportTarget::LeaderHasStream(const std::string& id) const {
 Result<bool> ImportTarget::FollowerHasStream(const std::string& id) const {
   for (const Member& follower : followers_) {
     const Result<MemberConnection> connection =
-        ConnectToMember(follower, options_.cluster.connect, kFollowerReplyMs);
+        ConnectToMember(follower, options_.cluster.connect, kNodeReplyMs);
     if (connection.status().code() == StatusCode::kConfig) {
       return connection.status().WithContext("cannot tell whether the source replicates Kiwi");
     }
@@ -147,7 +287,7 @@ Status ImportTarget::Check(const ImportNeeds& needs) {
   return options_.flush || options_.replace ? ConfirmLoss() : Status();
 }
 
-// A command from the shell's history, or a repeated job, has --yes already. So --yes does not count after a cutover.
+// After a cutover, --yes is not enough: a command from the shell's history, or a repeated job, already has it.
 Status ImportTarget::ConfirmLoss() const {
   uint64_t keys = 0;
   for (const std::string& info : infos_) {
@@ -235,7 +375,7 @@ void ImportTarget::CloseJournal() {
 }
 
 Status ImportTarget::OnAnswer(const Pipeline::Request& request, const std::string& error) {
-  if (error.empty() || error.starts_with("BUSYKEY")) {
+  if (error.empty() || ErrorCode(error) == "BUSYKEY") {
     for (const ImportJournal::Id id : request.key_ids) journal_.Add(id);
   }
   if (pipeline_.idle()) journal_.Flush();

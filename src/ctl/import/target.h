@@ -1,4 +1,4 @@
-// The cluster as the target of an import: the checks before, the copying, and what follows it.
+// The cluster that receives an import: the checks beforehand, the loading of keys, and the cleanup.
 #pragma once
 
 #include <atomic>
@@ -11,17 +11,78 @@
 #include <utility>
 #include <vector>
 
-#include "ctl/import/dispatcher.h"
+#include "base/clock.h"
 #include "ctl/import/import.h"
-#include "ctl/import/import_journal.h"
-#include "ctl/import/import_report.h"
-#include "ctl/import/key_loader.h"
+#include "ctl/import/key_state.h"
+#include "ctl/import/pipeline.h"
 #include "ctl/import/replayer.h"
+#include "ctl/import/report.h"
 #include "ctl/member.h"
+#include "rdb/format/file_reader.h"
 
 namespace kiwi::ctl {
 
-// ImportNeeds says what a source demands of the cluster, as far as that is known beforehand.
+// Returns the name of an entry for messages.
+std::string EntryName(const rdb::FileEntry& entry);
+
+// Restores keys and function libraries in Kiwi.
+//
+// Unless told to replace, it never overwrites a key, because Kiwi's value may be newer. Nor does it restore a
+// key that an earlier import has brought, because a client may have deleted it since. Both kinds count as
+// imported if they equal the entry, and are reported otherwise. Not thread-safe.
+class KeyLoader {
+ public:
+  struct Options {
+    bool replace_keys = false;
+    bool replace_libraries = false;
+    bool hold_expiry = false;  // Commands will follow; see held_expiry.h.
+  };
+  struct Counts {
+    std::map<uint64_t, uint64_t> keys;  // Imported keys by database.
+    uint64_t expired = 0;
+    uint64_t libraries = 0;
+    uint64_t conflicts = 0;  // Keys that Kiwi has kept in another state.
+
+    uint64_t AllKeys() const;
+  };
+
+  KeyLoader(ShardedPipeline* pipeline, ImportJournal* journal, ImportReport* report, Clock* clock)
+      : pipeline_(pipeline), journal_(journal), report_(report), clock_(clock) {}
+
+  // Applies to later entries.
+  void Configure(const Options& options) { options_ = options; }
+  Status Add(rdb::FileEntry entry);
+  // Waits until all entries are stored or reported.
+  Status Flush();
+  // Handles the pipeline's answer to a request with is_key.
+  Status OnAnswer(const Pipeline::Request& request, const std::string& error);
+
+  const Counts& counts() const { return counts_; }
+
+ private:
+  // Keys of one database that were in Kiwi before this import, and await comparison.
+  struct Existing {
+    std::vector<std::string> keys;
+    std::vector<KeyState> wanted;
+  };
+
+  Status Restore(rdb::FileEntry entry);
+  Status AddLibrary(const std::string& code);
+  void NoteExisting(uint64_t db, std::string key, KeyState wanted);
+  Status CompareExisting();
+
+  ShardedPipeline* const pipeline_;
+  ImportJournal* const journal_;
+  ImportReport* const report_;
+  Clock* const clock_;
+  Options options_;
+  Counts counts_;
+  std::set<ImportJournal::Id> libraries_;  // Already seen; every master of a cluster sends them.
+  std::map<uint64_t, Existing> existing_;
+  size_t existing_bytes_ = 0;
+};
+
+// A source's requirements of the cluster, as far as they are known in advance.
 struct ImportNeeds {
   std::set<uint64_t> databases;
   uint64_t keys = 0;
@@ -29,7 +90,7 @@ struct ImportNeeds {
   bool replays = false;  // Commands follow the keys.
 };
 
-// One thread.
+// Call Connect, Check and Begin in this order, then add data, and finally call End. Not thread-safe.
 class ImportTarget {
  public:
   // The import ends early once *stop is set.
@@ -44,7 +105,7 @@ class ImportTarget {
   // Returns true if the leader of a shard, or of the cluster, has this master_replid.
   bool LeaderHasStream(const std::string& id) const;
   // Returns true if a follower has this master_replid, which differs between the nodes. A follower that does not
-  // answer is passed over; kConfig means that another server answers in its place. Call this after Connect.
+  // answer is skipped; kConfig means that another server answers in its place. Call this after Connect.
   Result<bool> FollowerHasStream(const std::string& id) const;
   // Checks that the cluster can take the data, and changes nothing. It may ask on the terminal.
   Status Check(const ImportNeeds& needs);
@@ -62,7 +123,7 @@ class ImportTarget {
   void CloseJournal();
   // Makes later imports from this machine refuse to flush or replace the keys of the cluster.
   void RecordCutover() { journal_.RecordCutover(cluster_id_); }
-  // Prints what has arrived on standard output.
+  // Prints the totals on standard output.
   void Summarize() const;
 
   // Sets a function that runs about once a second while the cluster is busy. It must not use the cluster.
@@ -71,7 +132,7 @@ class ImportTarget {
   bool starts_empty() const;
   bool begun() const { return begun_; }
   uint64_t conflicts() const { return loader_.counts().conflicts; }
-  Dispatcher& pipeline() { return pipeline_; }
+  ShardedPipeline& pipeline() { return pipeline_; }
   ImportJournal& journal() { return journal_; }
   Replayer& replayer() { return replayers_.front(); }
   // Returns a replayer for one more stream of commands.
@@ -83,8 +144,10 @@ class ImportTarget {
   Status OnAnswer(const Pipeline::Request& request, const std::string& error);
   void OnSecond();
   Status CheckStop() const;
-  // Fails unless the operator agrees to what --flush or --replace would destroy.
+  // Fails unless the operator accepts the loss of keys by --flush or --replace.
   Status ConfirmLoss() const;
+  // Returns true if Kiwi demands a password that was not given, and accepts this one.
+  bool NeedsPassword(const std::string& password) const;
   Status NoteMembers(Queryable* shard);
   // Returns the replies of all shards to INFO.
   Result<std::vector<std::string>> ReadInfos();
@@ -95,18 +158,18 @@ class ImportTarget {
   Clock* const clock_;
   const int64_t begin_ns_;
   ImportJournal journal_;
-  Dispatcher pipeline_;
+  ShardedPipeline pipeline_;
   KeyLoader loader_;
   std::deque<Replayer> replayers_;
   std::function<void()> keep_alive_;
-  std::vector<std::string> infos_;  // The leaders gave these replies to INFO before the import.
-  std::string fingerprint_;         // This is the first shard's, and names the journal.
+  std::vector<std::string> infos_;  // Each leader's INFO before the import.
+  std::string fingerprint_;         // The first shard's; names the journal.
   std::string cluster_id_;
   std::set<std::string> shard_fingerprints_;
   std::vector<Member> followers_;
   ImportNeeds needs_;
   bool begun_ = false;
-  bool copying_ = false;  // Progress is shown meanwhile.
+  bool copying_ = false;  // Enables the progress lines.
   uint64_t bytes_ = 0;
   int64_t shown_ns_ = 0;
 };

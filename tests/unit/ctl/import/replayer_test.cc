@@ -1,10 +1,11 @@
-// What a replication stream goes through on its way: command_reader, held_expiry, and the address it comes from.
+// Tests the parsing and rewriting of replicated commands, and the URL of a source.
+#include "ctl/import/replayer.h"
+
 #include <gtest/gtest.h>
 
 #include <string>
 #include <vector>
 
-#include "ctl/import/command_reader.h"
 #include "ctl/import/held_expiry.h"
 #include "ctl/import/redis_source.h"
 
@@ -13,7 +14,7 @@ namespace {
 
 using Args = std::vector<std::string>;
 
-TEST(CommandReader, TakesCommandsHoweverTheyArrive) {
+TEST(CommandReader, ParsesCommandsSplitAtAnyByte) {
   const std::string stream =
       "*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n\n*3\r\n$3\r\nSET\r\n$0\r\n\r\n$4\r\n\r\n\r\n\r\n";
   for (size_t piece = 1; piece <= stream.size(); ++piece) {
@@ -28,7 +29,7 @@ TEST(CommandReader, TakesCommandsHoweverTheyArrive) {
   }
 }
 
-TEST(CommandReader, RefusesWhatIsNoCommand) {
+TEST(CommandReader, RejectsMalformedCommands) {
   for (const char* bytes : {"PING\r\n", "*0\r\n", "*x\r\n", "*1\r\n:1\r\n", "*1\r\n$-1\r\n",
                             "*99999999999\r\n", "*1111111111111111111111111111111111111"}) {
     CommandReader reader;
@@ -43,7 +44,7 @@ Args Held(Args command) {
   return command;
 }
 
-TEST(HoldExpiry, MovesTimesOnly) {
+TEST(HoldExpiry, ChangesOnlyExpiryTimes) {
   const std::string at = std::to_string(HeldTime(7000));
   EXPECT_EQ(Held({"PEXPIREAT", "k", "7000"}), (Args{"PEXPIREAT", "k", at}));
   EXPECT_EQ(Held({"expireat", "k", "7"}), (Args{"PEXPIREAT", "k", at}));
@@ -58,11 +59,11 @@ TEST(HoldExpiry, MovesTimesOnly) {
   EXPECT_EQ(Held({"RESTORE", "k", "7000", "p", "absttl"}),
             (Args{"RESTORE", "k", at, "p", "absttl"}));
   EXPECT_EQ(Held({"EXPIRE", "k", "x"}), (Args{"PEXPIREAT", "k", "x"}))
-      << "for the server to refuse";
+      << "the server refuses an invalid time";
   EXPECT_EQ(Held({"MULTI"}), (Args{"MULTI"}));
 }
 
-TEST(HoldExpiry, MovesTimesOfFieldsAndOfSeveralKeys) {
+TEST(HoldExpiry, HoldsTimesOfFieldsAndOfSeveralKeys) {
   const std::string at = std::to_string(HeldTime(7000));
   EXPECT_EQ(Held({"HEXPIRE", "h", "2", "FIELDS", "1", "f"}),
             (Args{"HPEXPIREAT", "h", at, "FIELDS", "1", "f"}));
@@ -72,14 +73,21 @@ TEST(HoldExpiry, MovesTimesOfFieldsAndOfSeveralKeys) {
             (Args{"MSETEX", "1", "ex", "7", "PXAT", at}));
 }
 
-TEST(HeldTime, ReleasingTwiceDoesNoHarm) {
+TEST(TranslateCommand, ClampsTheLowestCountOfLrem) {
+  ImportReport report(/*keep_going=*/false);
+  Args command = {"LREM", "k", "-9223372036854775808", "v"};
+  EXPECT_TRUE(TranslateCommand(&command, &report));
+  EXPECT_EQ(command, (Args{"LREM", "k", "-9223372036854775807", "v"}));
+}
+
+TEST(HeldTime, ReleaseIsIdempotent) {
   for (const int64_t at_ms :
        {int64_t{1}, int64_t{1'800'000'000'000}, int64_t{101'800'000'000'000}, INT64_MAX}) {
     EXPECT_EQ(ReleasedTime(ReleasedTime(HeldTime(at_ms))), at_ms);
   }
 }
 
-TEST(ParseSource, TakesUrls) {
+TEST(ParseSource, ParsesUrls) {
   const auto parse = [](const std::string& url) {
     const Result<SourceAddress> source = ParseSource(url, {});
     if (!source.ok()) return std::string(source.status().message());

@@ -1,4 +1,4 @@
-#include "ctl/import/import_journal.h"
+#include "ctl/import/report.h"
 
 #include <unistd.h>
 
@@ -6,10 +6,38 @@
 #include <cstdlib>
 
 #include "base/hash.h"
+#include "base/split_args.h"
 #include "ctl/output.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
+
+std::string KeyName(uint64_t db, std::string_view key) {
+  constexpr size_t kShownBytes = 1000;
+  return "the key " + QuoteArg(key.substr(0, kShownBytes)) +
+         (key.size() > kShownBytes ? "..." : "") + " in database " + std::to_string(db);
+}
+
+void ImportReport::Warn(const std::string& text) {
+  if (warnings_.insert(text).second) PrintNote("warning: " + text);
+}
+
+void ImportReport::Miss(const std::string& what, const std::string& why) {
+  ++missing_;
+  PrintNote("not imported: " + what + ": " + why);
+}
+
+Status ImportReport::Refuse(const std::string& what, const std::string& why) {
+  Miss(what, why);
+  return StopUnlessKeepGoing();
+}
+
+Status ImportReport::StopUnlessKeepGoing() const {
+  if (keep_going_) return {};
+  return {StatusCode::kInvalidArgument,
+          "stopped because of the above; --keep-going leaves out what cannot be imported"};
+}
+
 namespace {
 
 // An import can follow for weeks. After this many ids beyond the expected keys (256 MB), the journal
@@ -17,7 +45,7 @@ namespace {
 constexpr uint64_t kSpareIds = uint64_t{32} << 20;
 constexpr ImportJournal::Id kEverything = 0;
 
-// No database has these numbers.
+// Hash seeds that differ from every database number.
 constexpr uint64_t kLibrarySeed = UINT64_MAX;
 constexpr uint64_t kUserSeed = UINT64_MAX - 1;
 
@@ -46,7 +74,7 @@ ImportJournal::Id ImportJournal::UserId(std::string_view name, std::span<const s
 }
 
 void ImportJournal::Open(const std::string& fingerprint, bool resume, uint64_t expected_keys) {
-  room_ = expected_keys + kSpareIds;
+  ids_left_ = expected_keys + kSpareIds;
   if (const std::string folder = StateFolder(); !folder.empty()) {
     (void)storage::CreateDirectories(folder);
     path_ = folder + "/import-" + fingerprint;
@@ -77,8 +105,8 @@ bool ImportJournal::MayHaveHad(uint64_t db, std::string_view key) const {
 }
 
 void ImportJournal::Add(Id id) {
-  if (room_ == 0) return;
-  if (--room_ == 0) id = kEverything;
+  if (ids_left_ == 0) return;
+  if (--ids_left_ == 0) id = kEverything;
   file_.write(reinterpret_cast<const char*>(&id), sizeof(id));
 }
 
@@ -86,8 +114,7 @@ void ImportJournal::Flush() {
   if (file_.flush()) return;
   report_->Warn(
       "cannot record what has arrived (see XDG_STATE_HOME). If this import is interrupted, the "
-      "next "
-      "one brings back the keys that clients have deleted in Kiwi");
+      "next one brings back the keys that clients have deleted in Kiwi");
 }
 
 std::string ImportJournal::CutoverPath(const std::string& cluster_id) {

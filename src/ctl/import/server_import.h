@@ -6,11 +6,11 @@
 #include <optional>
 #include <string>
 
+#include "ctl/import/fence.h"
 #include "ctl/import/follow.h"
-#include "ctl/import/import_target.h"
 #include "ctl/import/redis_source.h"
 #include "ctl/import/source_cluster.h"
-#include "ctl/import/source_fence.h"
+#include "ctl/import/target.h"
 #include "ctl/import/user_copier.h"
 
 namespace kiwi::ctl {

@@ -1,21 +1,298 @@
-#include "ctl/import/import_server.h"
+#include "ctl/import/server_import.h"
 
+#include <poll.h>
 #include <spdlog/fmt/fmt.h>
 #include <unistd.h>
 
 #include <algorithm>
+#include <array>
+#include <atomic>
 #include <chrono>
+#include <cstdint>
 #include <cstdio>
+#include <deque>
+#include <functional>
+#include <map>
 #include <set>
+#include <string>
+#include <string_view>
 #include <thread>
 #include <utility>
+#include <vector>
 
-#include "ctl/import/comparison.h"
-#include "ctl/import/cutover_watch.h"
+#include "base/clock.h"
+#include "base/split_args.h"
+#include "base/text.h"
+#include "ctl/import/fence.h"
+#include "ctl/import/held_expiry.h"
+#include "ctl/import/key_state.h"
+#include "ctl/import/redis_source.h"
+#include "ctl/import/report.h"
 #include "ctl/output.h"
+#include "ctl/queries.h"
 
 namespace kiwi::ctl {
+
+// --- Comparison ---
+
 namespace {
+
+// Compares all keys and function libraries of the source with those of Kiwi.
+class Comparison {
+ public:
+  struct Options {
+    bool only_source = false;  // Kiwi should have no keys besides those of the source.
+    // The source replicates durations, as Redis does before 7.0. Keys in Kiwi then expire later by
+    // as much as the import was behind, and the comparison corrects that.
+    bool durations = false;
+    // Runs before each page of keys. Its error ends the comparison.
+    std::function<Status(uint64_t compared)> on_page;
+  };
+
+  Comparison(Queryable* source, Queryable* kiwi, Options options, ImportReport* report,
+             Clock* clock)
+      : source_(source),
+        kiwi_(kiwi),
+        options_(std::move(options)),
+        report_(report),
+        clock_(clock) {}
+
+  // Reports each difference. Expiry times in Kiwi must still be held. kNetwork means that the source
+  // has ended, and kInvalidArgument that a server has refused a command.
+  Status Run();
+  uint64_t compared() const { return compared_; }
+
+ private:
+  using Keys = std::vector<std::string>;
+
+  Status ForEachPage(Queryable* server, Status (Comparison::*visit)(uint64_t, const Keys&));
+  Status CompareKeys(uint64_t db, const Keys& keys);
+  Status CompareKeysThatSourceLacks(uint64_t db, const Keys& keys);
+  Status CorrectExpiries(uint64_t db, const Keys& keys, const std::vector<KeyState>& theirs,
+                         std::vector<KeyState>* ours);
+  Status CompareLibraries(Queryable* source);
+
+  Queryable* const source_;
+  Queryable* const kiwi_;
+  const Options options_;
+  ImportReport* const report_;
+  Clock* const clock_;
+  uint64_t compared_ = 0;
+};
+
+Status Comparison::Run() {
+  KIWI_RETURN_IF_ERROR(source_->ForEachPart(
+      [this](Queryable* part) { return ForEachPage(part, &Comparison::CompareKeys); }));
+  if (options_.only_source) {
+    KIWI_RETURN_IF_ERROR(kiwi_->ForEachPart([this](Queryable* part) {
+      return ForEachPage(part, &Comparison::CompareKeysThatSourceLacks);
+    }));
+  }
+  return source_->ForEachPart([this](Queryable* part) { return CompareLibraries(part); });
+}
+
+Status Comparison::ForEachPage(Queryable* server,
+                               Status (Comparison::*visit)(uint64_t, const Keys&)) {
+  KIWI_ASSIGN_OR_RETURN(const client::Value info, server->Ask(0, {"INFO", "keyspace"}));
+  if (info.error) {
+    return {StatusCode::kInvalidArgument, "INFO was refused: " + info.text};
+  }
+  for (const auto& database : KeysByDatabase(info.text)) {
+    const uint64_t db = database.first;
+    KIWI_RETURN_IF_ERROR(server->Scan(db, [&](const Keys& keys) {
+      KIWI_RETURN_IF_ERROR(options_.on_page(compared_));
+      return (this->*visit)(db, keys);
+    }));
+  }
+  return {};
+}
+
+Status Comparison::CompareKeys(uint64_t db, const Keys& keys) {
+  KIWI_ASSIGN_OR_RETURN(const auto theirs,
+                        ReadKeyStates(source_, db, keys, options_.durations, clock_->WallMs()));
+  KIWI_ASSIGN_OR_RETURN(auto ours, ReadKeyStates(kiwi_, db, keys, /*durations=*/false, 0));
+  if (options_.durations) KIWI_RETURN_IF_ERROR(CorrectExpiries(db, keys, theirs, &ours));
+  for (size_t i = 0; i < keys.size(); ++i) {
+    const std::string difference = Difference(theirs[i], ours[i], clock_->WallMs());
+    if (!difference.empty()) report_->Miss(KeyName(db, keys[i]), difference);
+    if (!theirs[i].payload.empty()) ++compared_;
+  }
+  return {};
+}
+
+Status Comparison::CompareKeysThatSourceLacks(uint64_t db, const Keys& keys) {
+  std::vector<Command> commands;
+  for (const std::string& key : keys) commands.push_back({"EXISTS", key});
+  KIWI_ASSIGN_OR_RETURN(const Replies exists, source_->AskAll(db, commands));
+  Keys lacking;
+  for (size_t i = 0; i < keys.size(); ++i) {
+    if (exists[i].integer && exists[i].number() == 0) lacking.push_back(keys[i]);
+  }
+  return lacking.empty() ? Status() : CompareKeys(db, lacking);
+}
+
+Status Comparison::CorrectExpiries(uint64_t db, const Keys& keys,
+                                   const std::vector<KeyState>& theirs,
+                                   std::vector<KeyState>* ours) {
+  std::vector<Command> commands;
+  for (size_t i = 0; i < keys.size(); ++i) {
+    // A paused source hides the keys that have expired, and sends no DEL for them.
+    const int64_t wanted_ms = theirs[i].payload.empty() ? 1 : theirs[i].expires_at_ms;
+    int64_t& at_ms = (*ours)[i].expires_at_ms;
+    if (wanted_ms == 0 || at_ms - kExpiryToleranceMs / 2 <= wanted_ms) continue;
+    at_ms = wanted_ms;
+    commands.push_back({"PEXPIREAT", keys[i], std::to_string(HeldTime(wanted_ms))});
+  }
+  KIWI_ASSIGN_OR_RETURN(const Replies replies, kiwi_->AskAll(db, commands));
+  for (size_t i = 0; i < replies.size(); ++i) {
+    if (replies[i].error) report_->Miss(KeyName(db, commands[i][1]), replies[i].text);
+  }
+  return {};
+}
+
+Status Comparison::CompareLibraries(Queryable* source) {
+  KIWI_ASSIGN_OR_RETURN(const auto theirs, FunctionLibraries(source));
+  KIWI_ASSIGN_OR_RETURN(auto ours, FunctionLibraries(kiwi_));
+  for (const auto& [name, code] : theirs) {
+    if (ours[name] != code) report_->Miss("the library " + name, "Kiwi lacks this version of it");
+  }
+  return {};
+}
+
+// --- CutoverWatch ---
+
+// Watches the paused source of a cutover while its clients move. A late write is reported and not forwarded,
+// because Kiwi may have a newer value.
+class CutoverWatch {
+ public:
+  // `fence` must be committed, and Kiwi must have all that the `sources` have sent so far.
+  CutoverWatch(std::deque<RedisSource>* sources, SourceFence* fence, ImportReport* report,
+               Clock* clock)
+      : sources_(sources), fence_(fence), report_(report), clock_(clock) {}
+
+  // Returns once no application is connected to the source, or after one last look once `stop` is set. Without
+  // `wait`, it looks only once. Returns kAborted if the source may have taken writes that it cannot list.
+  Status Run(bool wait, const std::atomic<bool>& stop);
+
+ private:
+  // Describes the clients that have not moved yet, or returns an empty string.
+  Result<std::string> Look();
+  // Reports the writes that the server has executed until now. A server that is away is passed over.
+  Status ReadWrites(RedisSource* source);
+  void ReportWrite(const RedisSource& source, const Command& command);
+
+  std::deque<RedisSource>* const sources_;
+  SourceFence* const fence_;
+  ImportReport* const report_;
+  Clock* const clock_;
+  std::map<Address, uint64_t> reported_changes_;
+};
+
+constexpr auto kLookPeriod = std::chrono::milliseconds(250);
+// Required time without clients. A client that connects for each request is missed by most looks.
+constexpr int64_t kNoClientsNs = 1'000'000'000;
+constexpr int64_t kRemindNs = 10'000'000'000;
+constexpr int kStreamSilenceMs = 10'000;
+constexpr char kLateWrite[] = "the source has executed it after the cutover";
+
+bool ChangesData(const Command& command) {
+  constexpr std::array<std::string_view, 7> kOthers = {"ping", "replconf", "select",  "multi",
+                                                       "exec", "publish",  "spublish"};
+  return std::ranges::none_of(
+      kOthers, [&command](std::string_view name) { return EqualsLower(command[0], name); });
+}
+
+Status WritesUnknown(const Address& server, const std::string& what) {
+  return {StatusCode::kAborted,
+          server.ToString() + " " + what +
+              ", so it may have taken writes that Kiwi lacks; stop it, and move its clients"};
+}
+
+Status CutoverWatch::Run(bool wait, const std::atomic<bool>& stop) {
+  int64_t seen_ns = clock_->MonotonicNs();
+  int64_t remind_ns = seen_ns;
+  while (true) {
+    const bool last = !wait || stop;
+    KIWI_ASSIGN_OR_RETURN(const std::string remaining, Look());
+    const int64_t now_ns = clock_->MonotonicNs();
+    if (remaining.empty() && (last || now_ns - seen_ns >= kNoClientsNs)) {
+      PrintLine("No client is left on the source");
+      return {};
+    }
+    if (last) {
+      PrintNote("the source stays paused, and is no longer watched: " + remaining);
+      return {};
+    }
+    if (!remaining.empty()) seen_ns = now_ns;
+    if (!remaining.empty() && now_ns >= remind_ns) {
+      remind_ns = now_ns + kRemindNs;
+      PrintNote("waiting for the clients to move: " + remaining);
+    }
+    std::this_thread::sleep_for(kLookPeriod);
+  }
+}
+
+Result<std::string> CutoverWatch::Look() {
+  // Stopping the source is one way to move its clients, so a server that is away is no error.
+  if (const Status renewed = fence_->Renew();
+      !renewed.ok() && renewed.code() != StatusCode::kNetwork) {
+    report_->Warn(std::string(renewed.message()));
+  }
+  for (RedisSource& source : *sources_) KIWI_RETURN_IF_ERROR(ReadWrites(&source));
+  std::string remaining;
+  const auto add = [&remaining](const std::string& text) {
+    remaining += (remaining.empty() ? "" : "; ") + text;
+  };
+  for (const SourceFence::ServerState& server : fence_->States()) {
+    const std::string name = server.address.ToString();
+    if (const uint64_t before = std::exchange(reported_changes_[server.address], server.changes);
+        server.changes > before) {
+      report_->Miss(std::to_string(server.changes - before) + " changes on " + name,
+                    "the source has made them after the cutover");
+    }
+    if (server.status.code() == StatusCode::kConfig) {
+      return WritesUnknown(server.address, "has restarted without its pause");
+    }
+    if (IsConnectionRefused(server.status)) continue;
+    if (!server.status.ok()) {
+      add(std::string(server.status.message()));
+    } else if (!server.clients.empty()) {
+      add(name + " has " + std::to_string(server.clients.size()) + " clients, such as " +
+          server.clients.front());
+    }
+  }
+  return remaining;
+}
+
+Status CutoverWatch::ReadWrites(RedisSource* source) {
+  const Result<uint64_t> goal = source->MasterOffset();
+  for (Command command;;) {
+    const Result<bool> complete = source->NextCommand(&command);
+    if (!complete.ok()) {
+      const Status resumed = source->Resume();
+      if (resumed.code() == StatusCode::kAborted) {
+        return WritesUnknown(source->address().address, "cannot continue its replication stream");
+      }
+      if (!resumed.ok()) return {};
+    } else if (*complete) {
+      if (ChangesData(command)) ReportWrite(*source, command);
+    } else if (!goal.ok() || source->offset() >= *goal) {
+      source->Acknowledge(source->offset());
+      return {};
+    } else if (pollfd ready = {source->fd(), POLLIN, 0}; poll(&ready, 1, kStreamSilenceMs) == 0) {
+      return WritesUnknown(source->address().address, "does not send its last changes");
+    }
+  }
+}
+
+void CutoverWatch::ReportWrite(const RedisSource& source, const Command& command) {
+  constexpr size_t kKeyBytesMax = 200;
+  std::string what = QuoteArg(command[0]);
+  if (command.size() > 1) what += " " + QuoteArg(command[1].substr(0, kKeyBytesMax));
+  report_->Miss(what + " on " + source.address().address.ToString(), kLateWrite);
+}
+
+// --- ServerImport ---
 
 std::string AdviceWhenClose(const ImportOptions& options) {
   if (!options.cutover) return ": clients can move to Kiwi";
