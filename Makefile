@@ -182,8 +182,8 @@ matrix: test-deps programs ## compare every command with Valkey in all pairs of 
 roundtrip: test-deps programs ## save and load random data, users and options in every format (SECONDS=600 SEED=7)
 	@$(SOAK) tests/integration/durability/roundtrip_test.py --seconds=$(or $(SECONDS),600)
 
-migration: test-deps programs ## migrate from and back to old and current Redis and Valkey under writes (needs micromamba; SEED=7)
-	@deps/peers.sh redis-6.2 redis-7.0
+migration: test-deps programs ## migrate from Redis, Valkey and Kvrocks, and back, under writes and interrupts (needs micromamba; SEED=7)
+	@deps/peers.sh redis-6.2 redis-7.0 kvrocks
 	@$(SOAK) tests/integration/tools/migration_test.py tests/integration/tools/import_test.py
 
 sim: configure-tests ## run the Raft simulator (SEEDS=10000 EVENTS=5000, or SEED=7 TRACE=1)

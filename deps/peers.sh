@@ -1,8 +1,8 @@
 #!/bin/bash
-# Usage: deps/peers.sh [OLDER_PEER...]
+# Usage: deps/peers.sh [OTHER_PEER...]
 #
 # Installs current Valkey and Redis from conda-forge into .cache/peers, for `make bench` and `make migration`.
-# An older peer is a name with a version, such as redis-7.0.
+# Another peer is kvrocks, or a name with a version, such as redis-7.0.
 #
 # Without micromamba, or if an installation fails, the benchmark uses an installed server or the reference server.
 # Remove .cache/peers to get newer versions.
@@ -18,8 +18,10 @@ fi
 for peer in valkey redis "$@"; do
   folder=$PWD/.cache/peers/$peer
   IFS=- read -r name version <<<"$peer"
-  package=$name-server${version:+=$version}
-  [[ ! -x $folder/bin/$name-server ]] || continue
+  program=$name-server
+  [[ $name != kvrocks ]] || program=$name
+  package=$program${version:+=$version}
+  [[ ! -x $folder/bin/$program ]] || continue
   echo "Installing $package into .cache/peers/$peer"
   rm -rf "$folder"
   micromamba create -q -y -p "$folder" -c conda-forge "$package" ||

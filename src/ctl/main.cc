@@ -30,7 +30,7 @@
 #include "ctl/backup.h"
 #include "ctl/cluster_client.h"
 #include "ctl/import/import.h"
-#include "ctl/import/redis_source.h"
+#include "ctl/import/source.h"
 #include "ctl/keys.h"
 #include "ctl/local_cluster.h"
 #include "ctl/offline/commands.h"

@@ -15,8 +15,9 @@ def kiwi_ctl():
 
 
 def peer(name):
-    """Returns the path of the server of current "redis" or "valkey", or of an older one such as "redis-7.0"."""
-    path = ROOT / ".cache" / "peers" / name / "bin" / f"{name.partition('-')[0]}-server"
+    """Returns the path of current "redis", "valkey" or "kvrocks", or of an older server such as "redis-7.0"."""
+    program = name if name == "kvrocks" else f"{name.partition('-')[0]}-server"
+    path = ROOT / ".cache" / "peers" / name / "bin" / program
     if not path.exists():
         raise FileNotFoundError(f"{path} is missing; deps/peers.sh installs it")
     return path

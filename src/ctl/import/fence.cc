@@ -13,7 +13,7 @@
 #include "base/mutex.h"
 #include "base/numbers.h"
 #include "base/process.h"
-#include "ctl/import/source_cluster.h"
+#include "ctl/import/source.h"
 
 namespace kiwi::ctl {
 
@@ -323,7 +323,7 @@ class SourceFence::Guard {
 
   mutable Mutex mu_;
   CondVar ended_;
-  RedisSource server_ KIWI_GUARDED_BY(mu_);
+  SourceServer server_ KIWI_GUARDED_BY(mu_);
   ServerState state_ KIWI_GUARDED_BY(mu_);
   std::string info_ KIWI_GUARDED_BY(mu_);
   std::set<std::string> sentinels_ KIWI_GUARDED_BY(mu_);  // Connection names, without the suffix.
@@ -336,7 +336,7 @@ SourceFence::SourceFence(const Options& options, ImportReport* report)
 
 SourceFence::~SourceFence() = default;
 
-Status SourceFence::Survey(std::deque<RedisSource>& sources) {
+Status SourceFence::Survey(std::deque<SourceServer>& sources) {
   // A promoted replica is no longer listed by its master, so only its old guard can tell.
   for (const std::unique_ptr<Guard>& guard : guards_) {
     if (guard->was_replica() && guard->Renew().ok() && !guard->is_replica()) {
@@ -346,7 +346,7 @@ Status SourceFence::Survey(std::deque<RedisSource>& sources) {
   }
   guards_.clear();
   run_ids_.clear();
-  for (RedisSource& source : sources) {
+  for (SourceServer& source : sources) {
     // Behind a load balancer, another connection could reach another server.
     KIWI_ASSIGN_OR_RETURN(const Value info, source.Ask(0, {"INFO", "server"}));
     SourceAddress address = source.address();
@@ -368,7 +368,7 @@ Status SourceFence::SurveySentinels() {
 }
 
 Result<std::string> SourceFence::AddGuard(const SourceAddress& address, bool streamed) {
-  KIWI_ASSIGN_OR_RETURN(const Value info, RedisSource(address).Ask(0, {"INFO"}));
+  KIWI_ASSIGN_OR_RETURN(const Value info, SourceServer(address).Ask(0, {"INFO"}));
   SourceAddress process = address;
   process.identity = {ServerIdentity::Kind::kProcess, InfoField(info.text, "run_id")};
   std::string run_id = process.identity.id;

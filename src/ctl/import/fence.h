@@ -19,8 +19,8 @@
 #include <string>
 #include <vector>
 
-#include "ctl/import/redis_source.h"
 #include "ctl/import/report.h"
+#include "ctl/import/source.h"
 #include "ctl/member.h"
 
 namespace kiwi::ctl {
@@ -86,7 +86,7 @@ class SourceFence {
 
   // Finds the servers, beginning with those that the import reads, and proves that each can be paused, without
   // stopping any write. Call it again before Hold, because servers may have come, gone or restarted.
-  Status Survey(std::deque<RedisSource>& sources);
+  Status Survey(std::deque<SourceServer>& sources);
   // Finds the Sentinels, and proves that they can be fenced. Takes up to a few seconds.
   Status SurveySentinels();
   // Starts the short pause, and keeps renewing it.

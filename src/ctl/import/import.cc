@@ -331,10 +331,9 @@ Status RunImport(const ImportOptions& options, ImportTarget* target, ImportRepor
   if (options.source.find("://") != std::string::npos) {
     KIWI_ASSIGN_OR_RETURN(const SourceAddress address,
                           ParseSource(options.source, options.source_connect));
-    ServerImport server(options, address, &import_signals, target, report, clock);
-    return options.unpause ? server.Unpause() : server.Run();
+    return ImportServer(options, address, &import_signals, target, report, clock);
   }
-  if (options.follow || options.cutover || options.unpause) {
+  if (options.forwards_changes() || options.unpause) {
     return {StatusCode::kInvalidArgument,
             "--follow, --cutover and --unpause need a running server, redis://host:port"};
   }

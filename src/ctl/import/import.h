@@ -26,6 +26,8 @@ struct ImportOptions {
   bool skip_users = false;
   bool skip_compare = false;
   bool finish = false;  // Imports nothing, and releases the expiry times of a killed import.
+
+  bool forwards_changes() const { return follow || cutover; }
 };
 
 // Flags that the signal handlers set.

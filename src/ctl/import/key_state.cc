@@ -7,11 +7,14 @@
 #include <utility>
 
 #include "base/coding.h"
+#include "base/hash.h"
+#include "base/numbers.h"
 #include "commands/types/hll.h"
 #include "ctl/import/held_expiry.h"
 #include "rdb/format/codes.h"
 #include "rdb/format/encoding.h"
 #include "rdb/values/decoder.h"
+#include "rdb/values/encoder.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -37,6 +40,28 @@ bool HasExpiringFields(std::string_view payload) {
          code == rdb::TypeCode::kHashListpackExpiry;
 }
 
+std::string EncodeHash(const rdb::DecodedValue& hash) {
+  const bool expires = !hash.field_expiries.empty();
+  std::string body;
+  PutFixed(&body, expires ? rdb::TypeCode::kHashValkeyExpiry : rdb::TypeCode::kHash);
+  rdb::PutLength(&body, hash.fields.size());
+  for (size_t i = 0; i < hash.fields.size(); ++i) {
+    rdb::PutString(&body, hash.fields[i].first);
+    rdb::PutString(&body, hash.fields[i].second);
+    const int64_t at_ms = FieldExpiry(hash, i);
+    if (expires) PutFixed(&body, at_ms == 0 ? int64_t{-1} : at_ms);
+  }
+  return body;
+}
+
+// --- Comparing values ---
+
+// The parts of a value that a comparison ignores.
+struct Omissions {
+  int64_t expiring_by_ms = 0;    // Keys and fields that expire by this Unix time.
+  bool deleted_pending = false;  // Pending stream entries whose message is deleted.
+};
+
 // A value in a canonical form that is equal on all servers. A missing key has no parts.
 struct Contents {
   keyspace::Type type = keyspace::Type::kString;
@@ -48,7 +73,8 @@ std::string IdText(keyspace::StreamId id) {
   return std::to_string(id.ms) + "-" + std::to_string(id.seq);
 }
 
-void AddStream(const keyspace::Stream& stream, std::vector<std::string>* parts) {
+void AddStream(const keyspace::Stream& stream, bool omit_deleted_pending,
+               std::vector<std::string>* parts) {
   parts->push_back(IdText(stream.last_id));
   stream.ForEach({}, [parts](const keyspace::StreamEntry& entry) {
     parts->push_back(IdText(entry.id) + " " + std::to_string(entry.field_count));
@@ -57,9 +83,11 @@ void AddStream(const keyspace::Stream& stream, std::vector<std::string>* parts) 
       parts->emplace_back(value);
     });
   });
-  stream.groups().ForEach([parts](const auto& group) {
+  stream.groups().ForEach([&](const auto& group) {
     parts->push_back("group " + IdText(group->last_id) + " " + group->name);
-    group->pending().ForEach([parts](const keyspace::PendingEntry& entry) {
+    keyspace::StreamLookup messages(stream);
+    group->pending().ForEach([&](const keyspace::PendingEntry& entry) {
+      if (omit_deleted_pending && messages.Find(entry.id) == nullptr) return;
       parts->push_back("pending " + IdText(entry.id) + " " + *entry.consumer);
     });
   });
@@ -96,8 +124,9 @@ void NormalizeHll(std::string* text) {
   text->assign(registers.begin(), registers.end());
 }
 
-// Omits keys and fields that expire by soon_ms. Returns nullopt if Kiwi cannot read the value.
-std::optional<Contents> ContentsOf(const KeyState& key, int64_t soon_ms) {
+// Returns nullopt if Kiwi cannot read the value.
+std::optional<Contents> ContentsOf(const KeyState& key, const Omissions& omit) {
+  const int64_t soon_ms = omit.expiring_by_ms;
   Contents contents;
   if (key.payload.empty() || (key.expires_at_ms != 0 && key.expires_at_ms <= soon_ms))
     return contents;
@@ -109,7 +138,9 @@ std::optional<Contents> ContentsOf(const KeyState& key, int64_t soon_ms) {
   if (value.type == keyspace::Type::kSet) std::ranges::sort(contents.parts);
   if (value.type == keyspace::Type::kZset) AddScores(&value, &contents.parts);
   if (value.type == keyspace::Type::kHash) AddHash(&value, soon_ms, &contents);
-  if (value.type == keyspace::Type::kStream) AddStream(value.stream, &contents.parts);
+  if (value.type == keyspace::Type::kStream) {
+    AddStream(value.stream, omit.deleted_pending, &contents.parts);
+  }
   return contents;
 }
 
@@ -117,9 +148,9 @@ bool SameExpiry(int64_t a_ms, int64_t b_ms) {
   return a_ms == b_ms || (a_ms > 0 && b_ms > 0 && std::abs(a_ms - b_ms) <= kExpiryToleranceMs);
 }
 
-std::string DifferenceAfter(const KeyState& source, const KeyState& kiwi, int64_t soon_ms) {
-  const std::optional<Contents> theirs = ContentsOf(source, soon_ms);
-  const std::optional<Contents> ours = ContentsOf(kiwi, soon_ms);
+std::string DifferenceWithout(const KeyState& source, const KeyState& kiwi, const Omissions& omit) {
+  const std::optional<Contents> theirs = ContentsOf(source, omit);
+  const std::optional<Contents> ours = ContentsOf(kiwi, omit);
   if (!theirs || !ours) return "Kiwi cannot read its value";
   if (theirs->parts.empty()) return ours->parts.empty() ? "" : "only Kiwi has it";
   if (ours->parts.empty()) return "Kiwi lacks it";
@@ -130,53 +161,272 @@ std::string DifferenceAfter(const KeyState& source, const KeyState& kiwi, int64_
   return same ? "" : "the expiry times differ";
 }
 
+// --- Reading values without DUMP ---
+
+Status ReadRefused(const Command& command, const client::Value& reply) {
+  return {StatusCode::kInvalidArgument, command[0] + " was refused: " + reply.text};
+}
+
+// Errors with other codes, such as MOVED, would hit ordinary reads as well.
+bool IsUnusableDump(const client::Value& reply) {
+  if (reply.error) return IsError(reply, {"ERR", "NOPERM"});
+  rdb::DecodedValue value;
+  return !reply.text.empty() && !DecodePayload(reply.text, &value);
+}
+
+// Returns the command that reads a whole value of this TYPE, or an empty one. Kvrocks has a type for bitmaps.
+Command WholeValueRead(const std::string& type, const std::string& key) {
+  if (type == "string" || type == "bitmap") return {"GET", key};
+  if (type == "list") return {"LRANGE", key, "0", "-1"};
+  if (type == "set") return {"SMEMBERS", key};
+  if (type == "zset") return {"ZRANGE", key, "0", "-1", "WITHSCORES"};
+  if (type == "hash") return {"HGETALL", key};
+  if (type == "stream") return {"XRANGE", key, "-", "+"};
+  return {};
+}
+
+// Returns 0-0 for a malformed id.
+keyspace::StreamId IdOf(const client::Value& reply) {
+  const std::string_view text = reply.text;
+  const size_t dash = text.find('-');
+  keyspace::StreamId id;
+  const bool valid = dash != std::string_view::npos && ParseUint64(text.substr(0, dash), &id.ms) &&
+                     ParseUint64(text.substr(dash + 1), &id.seq);
+  return valid ? id : keyspace::StreamId();
+}
+
+std::string EncodeStrings(rdb::TypeCode code, const Replies& elements) {
+  std::string body;
+  PutFixed(&body, code);
+  rdb::PutLength(&body, elements.size());
+  for (const client::Value& element : elements) rdb::PutString(&body, element.text);
+  return body;
+}
+
+Result<std::string> EncodeScores(const Replies& pairs) {
+  std::string body;
+  PutFixed(&body, rdb::TypeCode::kZset);
+  rdb::PutLength(&body, pairs.size() / 2);
+  for (size_t i = 0; i + 1 < pairs.size(); i += 2) {
+    double score = 0;
+    if (!ParseDouble(pairs[i + 1].text, &score)) {
+      return Status(StatusCode::kInvalidArgument, "it has the score " + pairs[i + 1].text);
+    }
+    rdb::PutString(&body, pairs[i].text);
+    PutFixed(&body, score);
+  }
+  return body;
+}
+
+struct KeyToRead {
+  const std::string* key;
+  KeyState* state;
+};
+
+// Builds DUMP payloads from ordinary reads. In the private methods, kInvalidArgument concerns only one key.
+class PlainReader {
+ public:
+  PlainReader(Queryable* server, uint64_t db, int64_t now_ms)
+      : server_(server), db_(db), now_ms_(now_ms) {}
+
+  // Sets the payload of each key that exists, or its `unreadable`.
+  Status Read(std::vector<KeyToRead> keys) {
+    // A read also fails if a client replaces the key in the middle of it.
+    constexpr int kAttempts = 5;
+    for (int attempt = 0; attempt < kAttempts && !keys.empty(); ++attempt) {
+      KIWI_RETURN_IF_ERROR(ReadOnce(keys));
+      std::erase_if(keys, [](const KeyToRead& key) { return key.state->unreadable.empty(); });
+    }
+    return {};
+  }
+
+ private:
+  Status ReadOnce(const std::vector<KeyToRead>& keys) {
+    std::vector<Command> commands;
+    commands.reserve(2 * keys.size());
+    for (const KeyToRead& key : keys) commands.push_back({"TYPE", *key.key});
+    KIWI_ASSIGN_OR_RETURN(const Replies types, server_->AskAll(db_, commands));
+    std::vector<size_t> readable;
+    commands.clear();
+    for (size_t i = 0; i < keys.size(); ++i) {
+      if (types[i].error) return ReadRefused({"TYPE"}, types[i]);
+      Command read = WholeValueRead(types[i].text, *keys[i].key);
+      const bool foreign = read.empty() && types[i].text != "none";
+      keys[i].state->unreadable = foreign ? "Kiwi cannot import the type " + types[i].text : "";
+      if (read.empty()) continue;
+      readable.push_back(i);
+      commands.push_back(std::move(read));
+      commands.push_back({"TYPE", *keys[i].key});  // Tells an empty string from a deleted key.
+    }
+    if (readable.empty()) return {};
+    KIWI_ASSIGN_OR_RETURN(Replies replies, server_->AskAll(db_, commands));
+    for (size_t n = 0; n < readable.size(); ++n) {
+      const auto [key, state] = keys[readable[n]];
+      const std::string& type = types[readable[n]].text;
+      if (replies[2 * n + 1].text == "none") continue;
+      Result<std::string> body = replies[2 * n].error ? ReadRefused(commands[2 * n], replies[2 * n])
+                                                      : Encode(type, *key, replies[2 * n]);
+      if (body.status().code() == StatusCode::kInvalidArgument) {
+        state->unreadable = body.status().message();
+        continue;
+      }
+      KIWI_RETURN_IF_ERROR(body.status());
+      if (!body->empty()) state->payload = rdb::SealPayload(std::move(*body));
+    }
+    return {};
+  }
+
+  // Returns an empty string for an empty collection, which means that the key was deleted.
+  Result<std::string> Encode(const std::string& type, const std::string& key,
+                             const client::Value& value) {
+    if (type == "stream") return ReadStream(key, value.items);
+    if (!value.list) return rdb::EncodeString(value.text);
+    if (value.items.empty()) return std::string();
+    if (type == "hash") return ReadHash(key, value.items);
+    if (type == "zset") return EncodeScores(value.items);
+    return EncodeStrings(type == "set" ? rdb::TypeCode::kSet : rdb::TypeCode::kList, value.items);
+  }
+
+  Result<client::Value> Ask(const Command& command) {
+    KIWI_ASSIGN_OR_RETURN(client::Value reply, server_->Ask(db_, command));
+    if (reply.error) return ReadRefused(command, reply);
+    return reply;
+  }
+
+  Result<std::string> ReadHash(const std::string& key, const Replies& pairs) {
+    rdb::DecodedValue hash;
+    for (size_t i = 0; i + 1 < pairs.size(); i += 2) {
+      hash.fields.emplace_back(pairs[i].text, pairs[i + 1].text);
+    }
+    if (!has_field_expiry_) return EncodeHash(hash);
+    Command command = {"HPEXPIRETIME", key, "FIELDS", std::to_string(hash.fields.size())};
+    for (const auto& [field, text] : hash.fields) command.push_back(field);
+    KIWI_ASSIGN_OR_RETURN(const client::Value times, server_->Ask(db_, command));
+    has_field_expiry_ = !IsError(times, {"ERR"});
+    if (times.error && has_field_expiry_) return ReadRefused(command, times);
+    if (std::ranges::any_of(times.items, [](const auto& time) { return time.number() != -1; })) {
+      // A field that has gone since HGETALL yields -2, and so a time in the past.
+      for (const client::Value& time : times.items) {
+        hash.field_expiries.push_back(time.number() == -1 ? keyspace::kNoExpiry : time.number());
+      }
+    }
+    return EncodeHash(hash);
+  }
+
+  Result<std::string> ReadStream(const std::string& key, const Replies& entries) {
+    keyspace::Stream stream;
+    for (const client::Value& entry : entries) {
+      if (entry.items.size() != 2 || IdOf(entry.items[0]) <= stream.last_id) {
+        return Status(StatusCode::kInvalidArgument, "XRANGE returns a malformed entry");
+      }
+      std::vector<std::string_view> fields;
+      for (const client::Value& field : entry.items[1].items) fields.emplace_back(field.text);
+      stream.Add(IdOf(entry.items[0]), fields, {});
+    }
+    KIWI_ASSIGN_OR_RETURN(const client::Value info, Ask({"XINFO", "STREAM", key}));
+    stream.last_id = std::max(stream.last_id, IdOf(info["last-generated-id"]));
+    stream.max_deleted_id = IdOf(info["max-deleted-entry-id"]);
+    stream.entries_added = std::max<uint64_t>(stream.size(), info["entries-added"].number());
+    KIWI_ASSIGN_OR_RETURN(const client::Value groups, Ask({"XINFO", "GROUPS", key}));
+    for (const client::Value& listed : groups.items) {
+      keyspace::StreamGroup group(listed["name"].text);
+      group.last_id = IdOf(listed["last-delivered-id"]);
+      KIWI_RETURN_IF_ERROR(ReadConsumers(key, &group));
+      stream.AddGroup(std::move(group));
+    }
+    return rdb::EncodeStream(stream, {});
+  }
+
+  Status ReadConsumers(const std::string& key, keyspace::StreamGroup* group) {
+    KIWI_ASSIGN_OR_RETURN(const client::Value pending,
+                          Ask({"XPENDING", key, group->name, "-", "+", std::to_string(INT32_MAX)}));
+    for (const client::Value& row : pending.items) {  // id, consumer, idle time, deliveries
+      if (row.items.size() != 4)
+        return {StatusCode::kInvalidArgument, "XPENDING returns a malformed entry"};
+      keyspace::PendingEntry& entry =
+          group->Assign(IdOf(row.items[0]), group->SeeConsumer(row.items[1].text, now_ms_));
+      entry.delivered_ms = now_ms_ - row.items[2].number();
+      entry.deliveries = static_cast<uint64_t>(row.items[3].number());
+    }
+    KIWI_ASSIGN_OR_RETURN(const client::Value consumers,
+                          Ask({"XINFO", "CONSUMERS", key, group->name}));
+    for (const client::Value& consumer : consumers.items) {
+      group->SeeConsumer(consumer["name"].text, now_ms_ - consumer["idle"].number());
+    }
+    return {};
+  }
+
+  Queryable* const server_;
+  const uint64_t db_;
+  const int64_t now_ms_;
+  bool has_field_expiry_ = true;  // False once the server has rejected HPEXPIRETIME.
+};
+
 }  // namespace
 
 Result<std::vector<KeyState>> ReadKeyStates(Queryable* server, uint64_t db,
-                                            const std::vector<std::string>& keys, bool durations,
-                                            int64_t now_ms) {
+                                            const std::vector<std::string>& keys,
+                                            const KeyReadOptions& options, int64_t now_ms) {
+  constexpr int64_t kNoSuchKey = -2;
   std::vector<Command> commands;
   for (const std::string& key : keys) {
-    commands.push_back({durations ? "PTTL" : "PEXPIRETIME", key});
-    commands.push_back({"DUMP", key});
+    commands.push_back({options.durations ? "PTTL" : "PEXPIRETIME", key});
+    if (options.dump) commands.push_back({"DUMP", key});
   }
   KIWI_ASSIGN_OR_RETURN(Replies replies, server->AskAll(db, commands));
-  std::vector<KeyState> states;
-  for (size_t i = 0; i < replies.size(); i += 2) {
-    for (const size_t at : {i, i + 1}) {
-      if (!replies[at].error) continue;
-      return Status(StatusCode::kInvalidArgument,
-                    commands[at][0] + " was refused: " + replies[at].text);
-    }
-    const int64_t time = replies[i].number();
+  std::vector<KeyState> states(keys.size());
+  std::vector<KeyToRead> without_dump;
+  for (size_t i = 0; i < keys.size(); ++i) {
+    const size_t at = options.dump ? 2 * i : i;
+    if (replies[at].error) return ReadRefused(commands[at], replies[at]);
+    const int64_t time = replies[at].number();
+    if (time == kNoSuchKey) continue;
     const int64_t base_ms =
-        durations ? std::min(now_ms, INT64_MAX - std::max<int64_t>(time, 0)) : 0;
-    states.push_back({std::move(replies[i + 1].text), time < 0 ? 0 : ReleasedTime(base_ms + time)});
+        options.durations ? std::min(now_ms, INT64_MAX - std::max<int64_t>(time, 0)) : 0;
+    states[i].expires_at_ms = time < 0 ? 0 : ReleasedTime(base_ms + time);
+    if (!options.dump || (options.plain_reads && IsUnusableDump(replies[at + 1]))) {
+      without_dump.push_back({&keys[i], &states[i]});
+    } else if (replies[at + 1].error) {
+      return ReadRefused(commands[at + 1], replies[at + 1]);
+    } else {
+      states[i].payload = std::move(replies[at + 1].text);
+    }
+  }
+  KIWI_RETURN_IF_ERROR(PlainReader(server, db, now_ms).Read(std::move(without_dump)));
+  for (KeyState& state : states) {
+    if (state.payload.empty()) state.expires_at_ms = 0;
   }
   return states;
 }
 
-std::string Difference(const KeyState& source, const KeyState& kiwi, int64_t now_ms) {
+std::string Difference(const KeyState& source, const KeyState& kiwi, int64_t now_ms,
+                       bool old_source) {
+  if (!source.unreadable.empty()) return source.unreadable;
   if (source.payload == kiwi.payload && source.expires_at_ms == kiwi.expires_at_ms) return {};
-  std::string difference = DifferenceAfter(source, kiwi, now_ms + kExpiresSoonMs);
+  Omissions omit{.expiring_by_ms = now_ms + kExpiresSoonMs, .deleted_pending = old_source};
+  std::string difference = DifferenceWithout(source, kiwi, omit);
   // Two times that count as equal may lie on both sides of the limit.
-  const int64_t later_ms = now_ms + kExpiresSoonMs + kExpiryToleranceMs;
-  return difference.empty() || DifferenceAfter(source, kiwi, later_ms).empty() ? "" : difference;
+  omit.expiring_by_ms += kExpiryToleranceMs;
+  return difference.empty() || DifferenceWithout(source, kiwi, omit).empty() ? "" : difference;
+}
+
+uint64_t ValueDigest(const KeyState& key) {
+  const std::optional<Contents> contents = ContentsOf(key, {});
+  if (!contents) return Checksum64(key.payload);
+  if (contents->parts.empty()) return 0;
+  auto digest = static_cast<uint64_t>(contents->type);
+  for (const std::string& part : contents->parts) digest = Hash64(part, digest);
+  return digest;
 }
 
 void ConvertFieldExpiries(int64_t (*convert)(int64_t at_ms), std::string* payload) {
   rdb::DecodedValue hash;
   if (!HasExpiringFields(*payload) || !DecodePayload(*payload, &hash)) return;
-  std::string body;
-  PutFixed(&body, rdb::TypeCode::kHashValkeyExpiry);
-  rdb::PutLength(&body, hash.fields.size());
-  for (size_t i = 0; i < hash.fields.size(); ++i) {
-    rdb::PutString(&body, hash.fields[i].first);
-    rdb::PutString(&body, hash.fields[i].second);
-    const int64_t at_ms = FieldExpiry(hash, i);
-    PutFixed(&body, at_ms == 0 ? int64_t{-1} : convert(at_ms));
+  for (size_t i = 0; i < hash.field_expiries.size(); ++i) {
+    if (const int64_t at_ms = FieldExpiry(hash, i); at_ms != 0)
+      hash.field_expiries[i] = convert(at_ms);
   }
-  *payload = rdb::SealPayload(std::move(body));
+  *payload = rdb::SealPayload(EncodeHash(hash));
 }
 
 }  // namespace kiwi::ctl

@@ -1,4 +1,4 @@
-// Compares keys by their DUMP payloads, whatever encoding and version each server uses.
+// Reads keys as DUMP payloads, and compares them regardless of the encoding and version of each server.
 #pragma once
 
 #include <cstdint>
@@ -13,20 +13,35 @@ namespace kiwi::ctl {
 inline constexpr int64_t kExpiryToleranceMs = 2000;
 
 struct KeyState {
-  std::string payload;        // As from DUMP; empty if the key does not exist.
-  int64_t expires_at_ms = 0;  // Unix time, or 0 for never.
+  std::string payload;          // As from DUMP; empty if the key does not exist.
+  int64_t expires_at_ms = 0;    // Unix time, or 0 for never.
+  std::string unreadable = {};  // If set, the reason why the value cannot be read or restored.
 };
 
-// Reads the states of keys. Held times of keys are returned as released. A server before Redis 7.0
-// knows only `durations`, which count from now_ms. kInvalidArgument: the server refused.
+struct KeyReadOptions {
+  bool durations = false;  // The server lacks PEXPIRETIME, as Redis does before 7.0.
+  bool dump = true;
+  // Builds the payload from ordinary reads if `dump` is false, or if DUMP fails or returns a foreign format.
+  bool plain_reads = false;
+};
+
+// Returns one state for each key, with held expiry times released. Durations count from now_ms. The reads
+// are not atomic. Returns kInvalidArgument if the server refuses them.
 Result<std::vector<KeyState>> ReadKeyStates(Queryable* server, uint64_t db,
-                                            const std::vector<std::string>& keys, bool durations,
-                                            int64_t now_ms);
+                                            const std::vector<std::string>& keys,
+                                            const KeyReadOptions& options, int64_t now_ms);
 
 // Describes how the key in Kiwi differs from the one in the source, or returns an empty string. Ignores keys
 // and fields that expire within a few seconds, and state that replicas do not get either: a stream's
 // counters, idle times and idle consumers, and the cached size of a HyperLogLog.
-std::string Difference(const KeyState& source, const KeyState& kiwi, int64_t now_ms);
+//
+// `old_source` also ignores pending stream entries whose message is deleted. XCLAIM keeps these before
+// Redis 7.0, and drops them in later versions and in Kiwi.
+std::string Difference(const KeyState& source, const KeyState& kiwi, int64_t now_ms,
+                       bool old_source = false);
+
+// Returns a hash of the value that is equal on all servers, or 0 for a missing key. Ignores expiry times.
+uint64_t ValueDigest(const KeyState& key);
 
 // Applies `convert` to the Unix expiry time of each hash field. Leaves other payloads unchanged.
 void ConvertFieldExpiries(int64_t (*convert)(int64_t at_ms), std::string* payload);

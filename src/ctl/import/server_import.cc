@@ -1,11 +1,9 @@
 #include "ctl/import/server_import.h"
 
-#include <poll.h>
 #include <spdlog/fmt/fmt.h>
 #include <unistd.h>
 
 #include <algorithm>
-#include <array>
 #include <atomic>
 #include <chrono>
 #include <cstdint>
@@ -13,38 +11,40 @@
 #include <deque>
 #include <functional>
 #include <map>
+#include <memory>
+#include <optional>
 #include <set>
 #include <string>
-#include <string_view>
 #include <thread>
 #include <utility>
 #include <vector>
 
 #include "base/clock.h"
-#include "base/split_args.h"
 #include "base/text.h"
+#include "ctl/import/feed.h"
 #include "ctl/import/fence.h"
 #include "ctl/import/held_expiry.h"
 #include "ctl/import/key_state.h"
-#include "ctl/import/redis_source.h"
 #include "ctl/import/report.h"
+#include "ctl/import/source.h"
+#include "ctl/import/user_copier.h"
 #include "ctl/output.h"
 #include "ctl/queries.h"
 
 namespace kiwi::ctl {
 
-// --- Comparison ---
-
 namespace {
+
+// --- Comparison ---
 
 // Compares all keys and function libraries of the source with those of Kiwi.
 class Comparison {
  public:
   struct Options {
     bool only_source = false;  // Kiwi should have no keys besides those of the source.
-    // The source replicates durations, as Redis does before 7.0. Keys in Kiwi then expire later by
-    // as much as the import was behind, and the comparison corrects that.
-    bool durations = false;
+    // With `durations`, the source is older than Redis 7.0 and also replicates durations. Keys in Kiwi then
+    // expire later by the import's lag, which the comparison corrects.
+    KeyReadOptions reads;
     // Runs before each page of keys. Its error ends the comparison.
     std::function<Status(uint64_t compared)> on_page;
   };
@@ -99,21 +99,23 @@ Status Comparison::ForEachPage(Queryable* server,
   }
   for (const auto& database : KeysByDatabase(info.text)) {
     const uint64_t db = database.first;
-    KIWI_RETURN_IF_ERROR(server->Scan(db, [&](const Keys& keys) {
+    const auto visit_page = [&](const Keys& keys) {
       KIWI_RETURN_IF_ERROR(options_.on_page(compared_));
       return (this->*visit)(db, keys);
-    }));
+    };
+    KIWI_RETURN_IF_ERROR(server->Scan(db, visit_page));
   }
   return {};
 }
 
 Status Comparison::CompareKeys(uint64_t db, const Keys& keys) {
   KIWI_ASSIGN_OR_RETURN(const auto theirs,
-                        ReadKeyStates(source_, db, keys, options_.durations, clock_->WallMs()));
-  KIWI_ASSIGN_OR_RETURN(auto ours, ReadKeyStates(kiwi_, db, keys, /*durations=*/false, 0));
-  if (options_.durations) KIWI_RETURN_IF_ERROR(CorrectExpiries(db, keys, theirs, &ours));
+                        ReadKeyStates(source_, db, keys, options_.reads, clock_->WallMs()));
+  KIWI_ASSIGN_OR_RETURN(auto ours, ReadKeyStates(kiwi_, db, keys, {}, 0));
+  if (options_.reads.durations) KIWI_RETURN_IF_ERROR(CorrectExpiries(db, keys, theirs, &ours));
   for (size_t i = 0; i < keys.size(); ++i) {
-    const std::string difference = Difference(theirs[i], ours[i], clock_->WallMs());
+    const std::string difference =
+        Difference(theirs[i], ours[i], clock_->WallMs(), /*old_source=*/options_.reads.durations);
     if (!difference.empty()) report_->Miss(KeyName(db, keys[i]), difference);
     if (!theirs[i].payload.empty()) ++compared_;
   }
@@ -161,14 +163,15 @@ Status Comparison::CompareLibraries(Queryable* source) {
 
 // --- CutoverWatch ---
 
+using Feeds = std::vector<std::unique_ptr<Feed>>;
+
 // Watches the paused source of a cutover while its clients move. A late write is reported and not forwarded,
 // because Kiwi may have a newer value.
 class CutoverWatch {
  public:
-  // `fence` must be committed, and Kiwi must have all that the `sources` have sent so far.
-  CutoverWatch(std::deque<RedisSource>* sources, SourceFence* fence, ImportReport* report,
-               Clock* clock)
-      : sources_(sources), fence_(fence), report_(report), clock_(clock) {}
+  // `fence` must be committed, and Kiwi must have all that the `feeds` have found so far.
+  CutoverWatch(const Feeds* feeds, SourceFence* fence, ImportReport* report, Clock* clock)
+      : feeds_(feeds), fence_(fence), report_(report), clock_(clock) {}
 
   // Returns once no application is connected to the source, or after one last look once `stop` is set. Without
   // `wait`, it looks only once. Returns kAborted if the source may have taken writes that it cannot list.
@@ -177,11 +180,8 @@ class CutoverWatch {
  private:
   // Describes the clients that have not moved yet, or returns an empty string.
   Result<std::string> Look();
-  // Reports the writes that the server has executed until now. A server that is away is passed over.
-  Status ReadWrites(RedisSource* source);
-  void ReportWrite(const RedisSource& source, const Command& command);
 
-  std::deque<RedisSource>* const sources_;
+  const Feeds* const feeds_;
   SourceFence* const fence_;
   ImportReport* const report_;
   Clock* const clock_;
@@ -192,21 +192,6 @@ constexpr auto kLookPeriod = std::chrono::milliseconds(250);
 // Required time without clients. A client that connects for each request is missed by most looks.
 constexpr int64_t kNoClientsNs = 1'000'000'000;
 constexpr int64_t kRemindNs = 10'000'000'000;
-constexpr int kStreamSilenceMs = 10'000;
-constexpr char kLateWrite[] = "the source has executed it after the cutover";
-
-bool ChangesData(const Command& command) {
-  constexpr std::array<std::string_view, 7> kOthers = {"ping", "replconf", "select",  "multi",
-                                                       "exec", "publish",  "spublish"};
-  return std::ranges::none_of(
-      kOthers, [&command](std::string_view name) { return EqualsLower(command[0], name); });
-}
-
-Status WritesUnknown(const Address& server, const std::string& what) {
-  return {StatusCode::kAborted,
-          server.ToString() + " " + what +
-              ", so it may have taken writes that Kiwi lacks; stop it, and move its clients"};
-}
 
 Status CutoverWatch::Run(bool wait, const std::atomic<bool>& stop) {
   int64_t seen_ns = clock_->MonotonicNs();
@@ -221,6 +206,7 @@ Status CutoverWatch::Run(bool wait, const std::atomic<bool>& stop) {
     }
     if (last) {
       PrintNote("the source stays paused, and is no longer watched: " + remaining);
+      PrintNote("move these clients to Kiwi. To go back instead, use kiwi-ctl import --unpause");
       return {};
     }
     if (!remaining.empty()) seen_ns = now_ns;
@@ -238,7 +224,7 @@ Result<std::string> CutoverWatch::Look() {
       !renewed.ok() && renewed.code() != StatusCode::kNetwork) {
     report_->Warn(std::string(renewed.message()));
   }
-  for (RedisSource& source : *sources_) KIWI_RETURN_IF_ERROR(ReadWrites(&source));
+  for (const auto& feed : *feeds_) KIWI_RETURN_IF_ERROR(feed->ReportLateWrites());
   std::string remaining;
   const auto add = [&remaining](const std::string& text) {
     remaining += (remaining.empty() ? "" : "; ") + text;
@@ -253,7 +239,7 @@ Result<std::string> CutoverWatch::Look() {
     if (server.status.code() == StatusCode::kConfig) {
       return WritesUnknown(server.address, "has restarted without its pause");
     }
-    if (IsConnectionRefused(server.status)) continue;
+    if (server.status.code() == StatusCode::kNetwork && NobodyListens(server.address)) continue;
     if (!server.status.ok()) {
       add(std::string(server.status.message()));
     } else if (!server.clients.empty()) {
@@ -264,39 +250,14 @@ Result<std::string> CutoverWatch::Look() {
   return remaining;
 }
 
-Status CutoverWatch::ReadWrites(RedisSource* source) {
-  const Result<uint64_t> goal = source->MasterOffset();
-  for (Command command;;) {
-    const Result<bool> complete = source->NextCommand(&command);
-    if (!complete.ok()) {
-      const Status resumed = source->Resume();
-      if (resumed.code() == StatusCode::kAborted) {
-        return WritesUnknown(source->address().address, "cannot continue its replication stream");
-      }
-      if (!resumed.ok()) return {};
-    } else if (*complete) {
-      if (ChangesData(command)) ReportWrite(*source, command);
-    } else if (!goal.ok() || source->offset() >= *goal) {
-      source->Acknowledge(source->offset());
-      return {};
-    } else if (pollfd ready = {source->fd(), POLLIN, 0}; poll(&ready, 1, kStreamSilenceMs) == 0) {
-      return WritesUnknown(source->address().address, "does not send its last changes");
-    }
-  }
-}
-
-void CutoverWatch::ReportWrite(const RedisSource& source, const Command& command) {
-  constexpr size_t kKeyBytesMax = 200;
-  std::string what = QuoteArg(command[0]);
-  if (command.size() > 1) what += " " + QuoteArg(command[1].substr(0, kKeyBytesMax));
-  report_->Miss(what + " on " + source.address().address.ToString(), kLateWrite);
-}
-
 // --- ServerImport ---
 
-std::string AdviceWhenClose(const ImportOptions& options) {
-  if (!options.cutover) return ": clients can move to Kiwi";
-  return options.follow ? fmt::format(": kill -USR1 {} starts the cutover", getpid()) : "";
+std::string AdviceWhenClose(const ImportOptions& options, bool scans) {
+  if (options.cutover) {
+    return options.follow ? fmt::format(": kill -USR1 {} starts the cutover", getpid()) : "";
+  }
+  return scans ? ": stop the writers of the source, press Ctrl-C, and then move the clients"
+               : ": clients can move to Kiwi";
 }
 
 Status CannotFence(const Status& why) {
@@ -307,25 +268,93 @@ Status CannotFence(const Status& why) {
                       why.message())};
 }
 
-}  // namespace
+class ServerImport {
+ public:
+  ServerImport(const ImportOptions& options, const SourceAddress& address,
+               const ImportSignals* signals, ImportTarget* target, ImportReport* report,
+               Clock* clock)
+      : options_(options),
+        address_(address),
+        signals_(signals),
+        target_(target),
+        report_(report),
+        clock_(clock),
+        source_(address) {}
 
-ServerImport::ServerImport(const ImportOptions& options, const SourceAddress& address,
-                           const ImportSignals* signals, ImportTarget* target, ImportReport* report,
-                           Clock* clock)
-    : options_(options),
-      address_(address),
-      signals_(signals),
-      target_(target),
-      report_(report),
-      clock_(clock),
-      source_(address) {}
+  Status Run();
+  // Undoes the pause of an earlier cutover. Does not use the target.
+  Status Unpause();
+
+ private:
+  // Sets info_, in_cluster_ and fence_.
+  Status ReadSourceInfo();
+  // Checks both sides, and changes neither.
+  Status Check();
+  // Refuses a source that cannot be imported in the requested way.
+  Status CheckSource(SourceServer* source, const std::string& info);
+  // Refuses to pause or unpause a server whose reply to INFO shows a replica.
+  Status CheckIsMaster(const std::string& info) const;
+  // Refuses a cutover unless the whole source can be fenced.
+  Status CheckFence();
+  // Reports the users that the first master lacks and another one has.
+  Status CheckOtherUsers();
+
+  // Appends a replica feed to feeds_, or a scan feed if the server refuses PSYNC.
+  Status OpenFeed(SourceServer* server);
+  Status CopyData(SourceServer* server);
+  Status Follow();
+  Status CatchUp();
+  Status CatchUpFully();
+  Status UpdateUsers();
+  // Keeps the feeds' connections alive while the import is busy elsewhere.
+  void KeepAlive();
+
+  // Fails if a signal, or the end of the source, has cancelled the cutover.
+  Status CheckNotStopped() const;
+  Status PauseAndCompare();
+  Status CatchUpUnderPause();
+  Status Compare();
+  // Fails if the source has taken a write since the comparison began.
+  Status CheckNoWrites();
+  // Starts the long pause, after proving that the short one had no gap and that Kiwi has everything.
+  Status Commit();
+
+  uint64_t Changes() const;
+  KeyReadOptions SourceReads() const;
+  bool Arrived() const { return report_->missing() == 0 || options_.keep_going; }
+  bool follows() const { return options_.forwards_changes(); }
+  bool SourceIsBefore(int major, int minor) const;
+  bool SourceIsKiwi() const { return !InfoField(info_, "kiwi_version").empty(); }
+  // Returns true if the import leaves out other masters of the source.
+  bool SourceIsShard() const { return in_cluster_ && options_.only_this_node; }
+  // The end of one of several masters is an error, so only a single source can have ended.
+  bool SourceEnded() const { return !feeds_.empty() && feeds_.front()->source_ended(); }
+  // Returns true if all keys in Kiwi come from this import.
+  bool OwnsAllKeys() const { return target_->starts_empty() && !SourceIsShard(); }
+
+  const ImportOptions& options_;
+  const SourceAddress address_;
+  const ImportSignals* const signals_;
+  ImportTarget* const target_;
+  ImportReport* const report_;
+  Clock* const clock_;
+  SourceCluster source_;
+  Feeds feeds_;  // One for each server whose copy has begun.
+  size_t scan_feeds_ = 0;
+  std::optional<SourceFence> fence_;
+  std::optional<UserCopier> users_;
+  std::string info_;  // The named server's INFO before the import.
+  bool in_cluster_ = false;
+  bool paused_ = false;
+  uint64_t changes_at_pause_ = 0;
+};
 
 Status ServerImport::Run() {
   KIWI_RETURN_IF_ERROR(Check());
   target_->SetKeepAlive([this] { KeepAlive(); });
   Status status;
-  for (const Link& link : links_) {
-    if (status.ok()) status = CopyData(link.source);
+  for (SourceServer& server : source_.servers()) {
+    if (status.ok()) status = CopyData(&server);
   }
   if (status.ok() && follows()) status = Follow();
   if (status.ok() && follows()) status = PauseAndCompare();
@@ -342,8 +371,7 @@ Status ServerImport::Run() {
   if (commits) status = Commit();
   target_->SetKeepAlive({});
   if (commits && status.ok()) {
-    return CutoverWatch(&source_.servers(), &*fence_, report_, clock_)
-        .Run(!options_.no_watch, signals_->stop);
+    return CutoverWatch(&feeds_, &*fence_, report_, clock_).Run(!options_.no_watch, signals_->stop);
   }
   fence_->Release();
   if (paused_ && options_.cutover) {
@@ -363,12 +391,13 @@ Status ServerImport::Unpause() {
   // Sentinels announce themselves only now. The survey ends the delay of their failover.
   KIWI_RETURN_IF_ERROR(fence_->SurveySentinels());
   PrintLine("The source takes writes again");
+  report_->Warn("the source lacks all that clients have written to Kiwi since the cutover");
   return {};
 }
 
 Status ServerImport::ReadSourceInfo() {
   KIWI_ASSIGN_OR_RETURN(const Value info, source_.Ask(0, {"INFO"}));
-  if (info.text.starts_with("NOAUTH")) {
+  if (IsError(info, {"NOAUTH"})) {
     return {StatusCode::kInvalidArgument,
             "the source needs a password (KIWI_IMPORT_AUTH): " + info.text};
   }
@@ -380,12 +409,11 @@ Status ServerImport::ReadSourceInfo() {
     in_cluster_ = !nodes.error;
   }
   const bool whole = options_.cutover || options_.unpause;
-  fence_.emplace(
-      SourceFence::Options{.is_kiwi = SourceIsKiwi(),
-                           .whole = whole,
-                           .whole_cluster = whole && SourceIsInCluster() && !SourceIsShard(),
-                           .stop = options_.cutover ? &signals_->stop : nullptr},
-      report_);
+  fence_.emplace(SourceFence::Options{.is_kiwi = SourceIsKiwi(),
+                                      .whole = whole,
+                                      .whole_cluster = whole && in_cluster_ && !SourceIsShard(),
+                                      .stop = options_.cutover ? &signals_->stop : nullptr},
+                 report_);
   return {};
 }
 
@@ -395,13 +423,12 @@ Status ServerImport::Check() {
   const bool as_default = login.user.empty() || login.user == "default";
   const std::string password = as_default ? login.password : "";
   KIWI_RETURN_IF_ERROR(target_->Connect(password));
-  KIWI_RETURN_IF_ERROR(LinkSources());
+  if (in_cluster_ && !SourceIsShard()) KIWI_RETURN_IF_ERROR(source_.FindMasters(SourceIsKiwi()));
   ImportNeeds needs{.replays = follows()};
-  for (const Link& link : links_) {
-    KIWI_ASSIGN_OR_RETURN(const Value own, SourceIsInCluster()
-                                               ? link.source->Ask(0, {"INFO"})
-                                               : Result<Value>(Value{.text = info_}));
-    KIWI_RETURN_IF_ERROR(CheckSource(link.source, own.text));
+  for (SourceServer& server : source_.servers()) {
+    KIWI_ASSIGN_OR_RETURN(const Value own, in_cluster_ ? server.Ask(0, {"INFO"})
+                                                       : Result<Value>(Value{.text = info_}));
+    KIWI_RETURN_IF_ERROR(CheckSource(&server, own.text));
     needs.memory_bytes += InfoNumber(own.text, "used_memory_dataset");
     for (const auto& [db, keys] : KeysByDatabase(own.text)) {
       needs.databases.insert(db);
@@ -425,30 +452,7 @@ Status ServerImport::Check() {
   return {};
 }
 
-Status ServerImport::LinkSources() {
-  if (SourceIsInCluster() && !SourceIsShard())
-    KIWI_RETURN_IF_ERROR(source_.FindMasters(SourceIsKiwi()));
-  for (RedisSource& server : source_.servers()) {
-    Replayer* const replayer = links_.empty() ? &target_->replayer() : target_->AddReplayer();
-    if (!links_.empty()) replayer->SkipFunctions();
-    Follower::Options following{.until_stopped = options_.until_stopped, .stop = &signals_->stop};
-    following.on_second = [this, first = links_.empty()] {
-      return first ? UpdateUsers() : Status();
-    };
-    if (source_.several()) {
-      following.label = server.address().address.ToString() + ": ";
-      server.SetOnWait([this] { KeepAlive(); });
-    } else {
-      following.when_close = AdviceWhenClose(options_);
-    }
-    links_.push_back(
-        {&server, replayer,
-         Follower(&server, &target_->pipeline(), replayer, std::move(following), clock_)});
-  }
-  return {};
-}
-
-Status ServerImport::CheckSource(RedisSource* source, const std::string& info) {
+Status ServerImport::CheckSource(SourceServer* source, const std::string& info) {
   const std::string stream = InfoField(info, "master_replid");
   bool is_target = target_->LeaderHasStream(stream);
   if (SourceIsKiwi()) {
@@ -472,11 +476,11 @@ Status ServerImport::CheckFence() {
 
 Status ServerImport::CheckOtherUsers() {
   std::set<std::string> known;
-  for (const Link& link : links_) {
-    KIWI_ASSIGN_OR_RETURN(const Value users, link.source->Ask(0, {"ACL", "LIST"}));
+  for (SourceServer& server : source_.servers()) {
+    KIWI_ASSIGN_OR_RETURN(const Value users, server.Ask(0, {"ACL", "LIST"}));
     for (const Value& line : users.items) {
       const std::string user = line.text.substr(0, line.text.find(' ', line.text.find(' ') + 1));
-      if (!known.insert(user).second || &link == &links_.front()) continue;
+      if (!known.insert(user).second || &server == &source_.first()) continue;
       KIWI_RETURN_IF_ERROR(report_->Refuse(
           "the " + user, "users are copied from " + source_.first().address().address.ToString() +
                              ", which lacks it (see --skip-users)"));
@@ -500,24 +504,54 @@ bool ServerImport::SourceIsBefore(int major, int minor) const {
          version < std::pair(major, minor);
 }
 
-Status ServerImport::CopyData(RedisSource* source) {
-  KIWI_RETURN_IF_ERROR(source->Synchronize(/*only_data=*/!follows()));
-  rdb::FileReader reader([source](char* out, size_t size) { return source->Read(out, size); });
-  rdb::FileEntry entry;
-  Result<bool> more = reader.Next(&entry);
-  if (more.ok() && !target_->begun()) {  // Nothing changes before there is something to import.
+// Kvrocks only emulates DUMP, and not for all types.
+KeyReadOptions ServerImport::SourceReads() const {
+  return {.durations = SourceIsBefore(7, 0),
+          .dump = InfoField(info_, "kvrocks_version").empty(),
+          .plain_reads = scan_feeds_ > 0};
+}
+
+Status ServerImport::OpenFeed(SourceServer* server) {
+  Replayer* const replayer = feeds_.empty() ? &target_->replayer() : target_->AddReplayer();
+  if (!feeds_.empty()) replayer->SkipFunctions();
+  if (!OwnsAllKeys() || source_.several()) replayer->ProtectDatabases();
+  FeedContext context{.options = &options_,
+                      .stop = &signals_->stop,
+                      .server = server,
+                      .target = target_,
+                      .replayer = replayer,
+                      .report = report_,
+                      .clock = clock_,
+                      .keep_alive = [this] { KeepAlive(); }};
+  if (source_.several()) context.label = server->address().address.ToString() + ": ";
+  if (!source_.several()) context.advice = AdviceWhenClose(options_, /*scans=*/false);
+  std::string refusal;
+  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Feed> feed, OpenReplicaFeed(context, &refusal));
+  if (feed == nullptr) {
+    if (++scan_feeds_ == 1) {
+      PrintNote("the source refuses PSYNC, so the import scans its keys: " + refusal);
+      report_->Warn(
+          "a scan is no snapshot. While the source takes writes, Kiwi can lack keys and hold parts "
+          "of transactions; only the end of --cutover or --follow makes the copy exact");
+    }
+    if (!source_.several()) context.advice = AdviceWhenClose(options_, /*scans=*/true);
+    feed = MakeScanFeed(context, SourceReads());
+  }
+  feeds_.push_back(std::move(feed));
+  return {};
+}
+
+Status ServerImport::CopyData(SourceServer* server) {
+  KIWI_RETURN_IF_ERROR(OpenFeed(server));
+  return feeds_.back()->Copy([this] {
+    if (target_->begun()) return Status();
     KIWI_RETURN_IF_ERROR(target_->Begin());
-    if (users_) KIWI_RETURN_IF_ERROR(users_->Copy());
-  }
-  for (; more.ok() && *more; more = reader.Next(&entry)) {
-    KIWI_RETURN_IF_ERROR(target_->Add(std::exchange(entry, {})));
-  }
-  KIWI_RETURN_IF_ERROR(target_->Flush());
-  KIWI_RETURN_IF_ERROR(more.status().WithContext("the data of the source"));
-  return source->EndFile(reader.offset(), reader.rest());
+    return users_ ? users_->Copy() : Status();
+  });
 }
 
 Status ServerImport::Follow() {
+  constexpr int64_t kUsersIntervalNs = 1'000'000'000;
   if (target_->conflicts() > 0 && !options_.keep_going) {
     return {
         StatusCode::kInvalidArgument,
@@ -525,32 +559,45 @@ Status ServerImport::Follow() {
         "yet, start again with --flush"};
   }
   target_->Summarize();
-  for (const Link& link : links_) {
-    if (!OwnsAllKeys() || source_.several()) link.replayer->ProtectDatabases();
-  }
-  target_->pipeline().SetRepeatable(false);
-  // A follower waits only for its own source, so several must take turns quickly.
+  // A scan writes whole keys, which is idempotent. Replicated commands are not.
+  target_->pipeline().SetRepeatable(scan_feeds_ == feeds_.size());
+  // A feed waits only for its own server, so several must take turns quickly.
   const int64_t wait_ms = source_.several() ? 2 : 200;
   const auto cutover_is_due = [this] {
     return options_.cutover && (!options_.follow || signals_->cut_over);
   };
+  int64_t users_due_ns = 0;
   for (bool was_close = false;
        !signals_->stop && !SourceEnded() && !(was_close && cutover_is_due());) {
-    for (Link& link : links_) KIWI_RETURN_IF_ERROR(link.follower.Step(wait_ms));
-    const bool close =
-        std::ranges::all_of(links_, [](const Link& link) { return link.follower.close(); });
+    if (const int64_t now_ns = clock_->MonotonicNs(); now_ns >= users_due_ns) {
+      users_due_ns = now_ns + kUsersIntervalNs;
+      KIWI_RETURN_IF_ERROR(UpdateUsers());
+    }
+    for (const auto& feed : feeds_) KIWI_RETURN_IF_ERROR(feed->Step(wait_ms));
+    const bool close = std::ranges::all_of(feeds_, &Feed::close);
     if (close && !was_close && source_.several()) {
-      PrintLine("all masters are followed within a second" + AdviceWhenClose(options_));
+      PrintLine("all masters have caught up" + AdviceWhenClose(options_, scan_feeds_ > 0));
     }
     was_close = close;
   }
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
-  return CatchUp();  // This keeps the pause short.
+  return CatchUp();  // Keeps the pause short.
 }
 
 Status ServerImport::CatchUp() {
-  for (Link& link : links_) KIWI_RETURN_IF_ERROR(link.follower.CatchUp());
+  for (const auto& feed : feeds_) KIWI_RETURN_IF_ERROR(feed->CatchUp());
   return {};
+}
+
+Status ServerImport::CatchUpFully() {
+  for (const auto& feed : feeds_) KIWI_RETURN_IF_ERROR(feed->CatchUpFully());
+  return {};
+}
+
+uint64_t ServerImport::Changes() const {
+  uint64_t sum = 0;
+  for (const auto& feed : feeds_) sum += feed->changes();
+  return sum;
 }
 
 Status ServerImport::CheckNotStopped() const {
@@ -571,29 +618,34 @@ Status ServerImport::PauseAndCompare() {
     if (options_.cutover) KIWI_RETURN_IF_ERROR(CannotFence(pause));
     paused_ = pause.ok();
     if (paused_) PrintNote("the source holds back writes now");
-    if (!options_.skip_compare) possible = pause;
+    // A scan must prove that the source is quiet in any case, which makes a pause unnecessary.
+    if (!options_.skip_compare) possible = scan_feeds_ > 0 ? Status() : pause;
   }
   KIWI_RETURN_IF_ERROR(CatchUpUnderPause());
   KIWI_RETURN_IF_ERROR(UpdateUsers());
-  commands_at_pause_ = target_->commands();
+  changes_at_pause_ = Changes();
   if (SourceEnded()) possible = {StatusCode::kNetwork, "the source has ended"};
+  if (scan_feeds_ > 0 && !paused_) KIWI_RETURN_IF_ERROR(CheckNoWrites());
   if (possible.ok()) possible = Compare();
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
   if (possible.code() == StatusCode::kUnavailable) return possible;
   if (!possible.ok()) report_->Warn("nothing was compared: " + std::string(possible.message()));
-  return paused_ ? CheckPauseHeld() : Status();
+  return paused_ || scan_feeds_ > 0 ? CheckNoWrites() : Status();
 }
 
-Status ServerImport::CheckPauseHeld() {
-  KIWI_RETURN_IF_ERROR(CatchUp());
-  if (target_->commands() == commands_at_pause_) return {};
-  return {StatusCode::kAborted, "the source took writes during its pause, so it may take more"};
+Status ServerImport::CheckNoWrites() {
+  KIWI_RETURN_IF_ERROR(CatchUpFully());
+  if (Changes() == changes_at_pause_) return {};
+  return {StatusCode::kAborted,
+          paused_ ? "the source took writes during its pause, so it may take more"
+                  : "the source still takes writes, which Kiwi lacks. Start again with --flush, "
+                    "and stop the writers before you press Ctrl-C"};
 }
 
 Status ServerImport::Commit() {
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
   const Status fenced = fence_->Check();
-  if (const Status held = CheckPauseHeld(); !held.ok()) {
+  if (const Status held = CheckNoWrites(); !held.ok()) {
     fence_->Release();
     (void)target_->End();  // The late writes may have brought held times.
     return held;
@@ -602,7 +654,7 @@ Status ServerImport::Commit() {
   KIWI_RETURN_IF_ERROR(source_.CheckUnchanged());
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
 
-  // This line comes first, so that even kill -9 leaves no long pause of which the operator has not been told.
+  // Announce the long pause first, so that even kill -9 cannot leave one that the operator does not know of.
   PrintNote("pausing the source for 24 hours; kiwi-ctl import --unpause undoes that");
   if (const Status committed = fence_->Commit(); !committed.ok()) {
     if (!fence_->Lift().ok()) PrintNote("a part of the source may stay paused: see --unpause");
@@ -614,15 +666,15 @@ Status ServerImport::Commit() {
 }
 
 // Kiwi still commits the writes that it has admitted before its pause. If one takes longer than this
-// waits, CheckPauseHeld notices it.
+// waits, CheckNoWrites notices it.
 Status ServerImport::CatchUpUnderPause() {
   constexpr int kRoundsMax = 20;
-  KIWI_RETURN_IF_ERROR(CatchUp());
+  KIWI_RETURN_IF_ERROR(CatchUpFully());
   for (int round = 0; paused_ && SourceIsKiwi() && round < kRoundsMax; ++round) {
-    const uint64_t commands = target_->commands();
+    const uint64_t before = Changes();
     std::this_thread::sleep_for(std::chrono::milliseconds(250));
-    KIWI_RETURN_IF_ERROR(CatchUp());
-    if (target_->commands() == commands) break;
+    KIWI_RETURN_IF_ERROR(CatchUpFully());
+    if (Changes() == before) break;
   }
   return {};
 }
@@ -637,10 +689,9 @@ Status ServerImport::Compare() {
     }
     return CheckNotStopped();
   };
-  Comparison comparison(
-      &source_, &target_->pipeline(),
-      {.only_source = OwnsAllKeys(), .durations = SourceIsBefore(7, 0), .on_page = show}, report_,
-      clock_);
+  Comparison comparison(&source_, &target_->pipeline(),
+                        {.only_source = OwnsAllKeys(), .reads = SourceReads(), .on_page = show},
+                        report_, clock_);
   const uint64_t missing = report_->missing();
   KIWI_RETURN_IF_ERROR(comparison.Run());
   PrintLine(fmt::format("{} keys compared, {} differences", comparison.compared(),
@@ -656,7 +707,16 @@ Status ServerImport::UpdateUsers() {
 
 void ServerImport::KeepAlive() {
   if (SourceEnded()) return;
-  for (Link& link : links_) link.source->SendNewline();
+  for (const auto& feed : feeds_) feed->KeepAlive();
+}
+
+}  // namespace
+
+Status ImportServer(const ImportOptions& options, const SourceAddress& address,
+                    const ImportSignals* signals, ImportTarget* target, ImportReport* report,
+                    Clock* clock) {
+  ServerImport import(options, address, signals, target, report, clock);
+  return options.unpause ? import.Unpause() : import.Run();
 }
 
 }  // namespace kiwi::ctl

@@ -125,8 +125,7 @@ Status KeyLoader::Flush() {
 Status KeyLoader::CompareExisting() {
   existing_bytes_ = 0;
   for (const auto& [db, existing] : std::exchange(existing_, {})) {
-    KIWI_ASSIGN_OR_RETURN(const auto found,
-                          ReadKeyStates(pipeline_, db, existing.keys, /*durations=*/false, 0));
+    KIWI_ASSIGN_OR_RETURN(const auto found, ReadKeyStates(pipeline_, db, existing.keys, {}, 0));
     for (size_t i = 0; i < found.size(); ++i) {
       const std::string difference = Difference(existing.wanted[i], found[i], clock_->WallMs());
       if (difference.empty()) {

@@ -137,10 +137,10 @@ class ImportTarget {
   Replayer& replayer() { return replayers_.front(); }
   // Returns a replayer for one more stream of commands.
   Replayer* AddReplayer() { return &replayers_.emplace_back(&pipeline_, report_, clock_); }
-  // Returns how many commands all replayers have sent.
-  uint64_t commands() const;
 
  private:
+  // Returns how many commands all replayers have sent.
+  uint64_t commands() const;
   Status OnAnswer(const Pipeline::Request& request, const std::string& error);
   void OnSecond();
   Status CheckStop() const;

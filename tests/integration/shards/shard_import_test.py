@@ -68,7 +68,7 @@ def test_cutover_from_a_cluster_while_slots_migrate(start_shards, masters, tmp_p
     words = ("--follow", "--cutover", "--no-watch", source_url(masters[1]))
     with RunningImport(tmp_path, shards.leader(1), *words) as running:
         with counting(lambda key: master_of(masters, key)) as counts:
-            running.await_line("all masters are followed")
+            running.await_line("all masters have caught up")
             for server in masters:
                 assert server.command("FUNCTION", "LOAD", LATE_LIBRARY) == b"late"
             shards.migrate(0, 1, 0, 6000)
@@ -138,7 +138,7 @@ def test_change_of_leader_repeats_no_write(start_shards, masters, tmp_path):
     shards = start_shards(2, nodes=3)
     with RunningImport(tmp_path, shards.leader(0), "--follow", source_url(masters[0])) as running:
         with counting(lambda key: master_of(masters, key)) as counts:
-            running.await_line("all masters are followed")
+            running.await_line("all masters have caught up")
             for index in (1, 0):
                 leader = shards.leader(index)
                 ok(leader.command("RAFT.TRANSFER_LEADER"))
@@ -154,7 +154,7 @@ def test_change_of_leader_repeats_no_write(start_shards, masters, tmp_path):
 def test_end_of_one_master_fails_the_import(start_shards, masters, tmp_path):
     shards = start_shards(2)
     with RunningImport(tmp_path, shards.leader(0), "--follow", source_url(masters[0])) as running:
-        running.await_line("all masters are followed")
+        running.await_line("all masters have caught up")
         masters[2].stop()
         assert running.process.wait(60) == 2
         running.await_line("the others may take writes")

@@ -8,6 +8,7 @@ import pytest
 
 from testing.cluster import STEADY
 from testing.ctl import RunningImport, ctl, ctl_command, refusal, succeeded
+from testing.migration import interrupt_cutovers
 from testing.ports import free_port
 from testing.replication import NO_DELAY, down_after_ms, follow, holds_writes, source_url, start_sentinels
 from testing.resp import info, ok
@@ -183,6 +184,13 @@ def test_a_signal_under_the_pause_leaves_the_source_serving(how, node, master, t
         ok(master.command("SET", "k", 2, timeout=20))  # The import still waits for Kiwi.
         ok(node.command("CLIENT", "UNPAUSE"))
         assert running.wait() != 0 and COMMITTED not in running.said()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("source", [{"down_after": 5000}, {"cluster": True}, {"cluster": True, "psync": False}],
+                         ids=["sentinel", "cluster", "scan"])
+def test_a_cutover_can_be_interrupted_and_repeated(source, node, start_reference, chance, journals, tmp_path):
+    interrupt_cutovers(start_reference, node, chance, journals, tmp_path, rounds=1, keys=500, **source)
 
 
 def test_ctrl_c_starts_no_cutover(node, master, tmp_path):

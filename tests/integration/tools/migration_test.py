@@ -1,24 +1,21 @@
-"""Migrates from old and current Redis and Valkey, and back, under writes of all types and with passwords."""
+"""Migrates from old and current Redis, Valkey and Kvrocks, and back, under writes of all types and with passwords."""
 import contextlib
+import functools
 import os
-import shutil
 import signal
-import socket
 import subprocess
-import threading
 import time
 
 import pytest
 
 from testing import paths, redis_diff
-from testing.ctl import RunningImport, ctl, ctl_command, succeeded
-from testing.ports import free_port
-from testing.replication import (LIBRARY, NO_DELAY, ReplicatedGenerator, down_after_ms, first_difference, follow,
-                                 random_commands, replicated_part, source_url, start_sentinels)
-from testing.resp import info, ok
+from testing.ctl import RunningImport, ctl, ctl_command, refusal
+from testing.migration import SIGNALS, expect_all_writes, interrupt_cutovers, start_counters
+from testing.replication import (LIBRARY, NO_DELAY, ReplicatedGenerator, first_difference, follow, random_commands,
+                                 replicated_part, source_url)
+from testing.resp import info
 from testing.server import ConfiguredServer, Reference
-from testing.shards import SLOTS, form_valkey_cluster, key_slot
-from testing.wait import join_all, wait_until
+from testing.wait import wait_until
 
 HOUR_MS = 3600_000
 FIELD_EXPIRY_COMMANDS = ("HPEXPIRE", "HSETEX", "HGETEX")
@@ -79,10 +76,14 @@ def newer_commands(chance):
 
 
 def read_stream(client, key):
+    """Leaves out pending entries whose message is deleted, which only Redis 6 keeps after XCLAIM."""
     groups = [redis_diff.fields(group) for group in client.call("XINFO", "GROUPS", key)]
-    return client.call("XRANGE", key, "-", "+"), [
+    entries = client.call("XRANGE", key, "-", "+")
+    ids = {entry[0] for entry in entries}
+    return entries, [
         (group[b"name"], group[b"last-delivered-id"],
-         [entry[:2] for entry in client.call("XPENDING", key, group[b"name"], "-", "+", 10 ** 6)]) for group in groups]
+         [row[:2] for row in client.call("XPENDING", key, group[b"name"], "-", "+", 10 ** 6) if row[0] in ids])
+        for group in groups]
 
 
 def read_everything(client):
@@ -111,8 +112,9 @@ def expect_same_data(copy, source, tolerance_ms=50):
             if abs(copied_times[place] - times[place]) > tolerance_ms] == []
 
 
+@pytest.mark.parametrize("forbidden", ["", "-psync", "-psync -dump"], ids=["psync", "scan", "plain-reads"])
 @pytest.mark.parametrize("peer", ["redis-6.2", "redis-7.0", "reference", "redis", "valkey", "kiwi"])
-def test_a_live_migration_loses_nothing(peer, start_cluster, seed, chance, tmp_path):
+def test_a_live_migration_loses_nothing(peer, forbidden, start_cluster, seed, chance, tmp_path):
     source = start_cluster().followers()[0] if peer == "kiwi" else start_peer(peer, {"repl-diskless-sync-delay": 1})
     kiwi = start_cluster().followers()[0]
     source.command("CONFIG", "SET", "requirepass", "theirs")
@@ -122,6 +124,8 @@ def test_a_live_migration_loses_nothing(peer, start_cluster, seed, chance, tmp_p
     writer.call("ACL", "SETUSER", "app", "on", ">app", "~app:*", "resetchannels", "&news", "+@read", "-keys")
     writer.call("ACL", "SETUSER", "app", "(~log +set)")  # Redis 6 has no selectors.
     writer.call("ACL", "SETUSER", "app", "-@search", "+vadd")  # Only Redis 8 may know these.
+    assert writer.call("CONFIG", "SET", "notify-keyspace-events", "EA") == "+OK"
+    assert writer.call("ACL", "SETUSER", "default", *forbidden.split()) == "+OK"
 
     def write():
         for _ in range(10):
@@ -144,6 +148,7 @@ def test_a_live_migration_loses_nothing(peer, start_cluster, seed, chance, tmp_p
         run.send_signal(signal.SIGUSR1)
         print(run.wait(120), log.read_text())
         assert run.returncode == 0 and " keys compared, 0 differences" in log.read_text()
+        assert bool(forbidden) == ("scans its keys" in log.read_text())
 
     ours = logged_in(kiwi, "ours")
     expect_same_data(ours, writer, tolerance_ms=2000 if peer == "redis-6.2" else 50)
@@ -157,86 +162,92 @@ def test_a_live_migration_loses_nothing(peer, start_cluster, seed, chance, tmp_p
             assert len({"NOPERM" in str(client.call(*command)) for client in clients}) == 1, (user, command)
 
 
-class Counter(threading.Thread):
-    """Increments a key on one server until move(). `acknowledged` counts the replies."""
-
-    def __init__(self, server, key):
-        super().__init__(daemon=True)
-        self.key, self.acknowledged, self.client = key, 0, server.client(timeout=600)
-        self.start()
-
-    def run(self):
-        with contextlib.suppress(OSError):
-            while self.client.command("INCR", self.key) == self.acknowledged + 1:
-                self.acknowledged += 1
-                time.sleep(0.002)
-
-    def await_progress(self):
-        before = self.acknowledged
-        wait_until("the source takes writes", lambda: self.acknowledged > before + 1, 20)
-
-    def move(self):
-        self.client.sock.shutdown(socket.SHUT_RDWR)
-        join_all([self])
+@pytest.mark.parametrize("peer, source", [
+    pytest.param("redis", {"down_after": 5000}, id="sentinel-5s"),
+    pytest.param("valkey", {"down_after": 30_000}, id="sentinel-30s"),
+    pytest.param("valkey", {"cluster": True}, id="cluster"),
+    pytest.param("redis", {"psync": False}, id="scan"),
+    pytest.param("valkey", {"cluster": True, "psync": False}, id="scanned-cluster")])
+def test_an_interrupted_cutover_loses_no_write_and_freezes_no_source(peer, source, node, chance, journals, tmp_path):
+    interrupt_cutovers(functools.partial(start_peer, peer), node, chance, journals, tmp_path, rounds=20, keys=10_000,
+                       **source)
 
 
-def start_valkey_cluster():
-    """Returns two masters with half of the slots each, a replica of the first one, and a master without slots."""
-    servers = [start_peer("valkey", {"cluster-enabled": "yes", "cluster-port": free_port(), **NO_DELAY})
-               for _ in range(4)]
-    form_valkey_cluster(servers, [(0, SLOTS // 2 - 1), (SLOTS // 2, SLOTS - 1)])
-    ok(servers[2].command("CLUSTER", "REPLICATE", servers[0].command("CLUSTER", "MYID")))
-    wait_until("the replica follows", lambda: info(servers[2], "replication").get("master_link_status") == "up")
-    return servers
+def write_to_kvrocks(client, chance):
+    """Changes keys of all types. Kvrocks lacks many of the commands that the generator has."""
+    n = chance.randrange(20)
+    word = chance.choice((str(chance.randrange(-9, 99)), "007", "", "w" * 300, chance.randbytes(9)))
+    for command in chance.sample([
+            ("SET", f"s{n}", word), ("SET", f"s{n}", word, "PX", HOUR_MS), ("RENAME", f"s{n}", f"l{n}x"),
+            ("SETBIT", f"bits{n}", chance.randrange(20_000), 1), ("RPUSH", f"l{n}", word, n), ("LPOP", f"l{n}"),
+            ("SADD", f"set{n}", word), ("HSET", f"h{n}", word, word), ("PEXPIRE", f"h{n}", HOUR_MS),
+            ("ZADD", f"z{n}", chance.choice((chance.random(), 1e-300, "-inf", 2 ** 60)), word), ("DEL", f"z{n}"),
+            ("XADD", f"x{n}", "*", "f", word), ("XGROUP", "CREATE", f"x{n}", "g", 0),
+            ("XREADGROUP", "GROUP", "g", f"c{chance.randrange(3)}", "COUNT", 1, "STREAMS", f"x{n}", ">")], 7):
+        client.call(*command)
 
 
-@pytest.mark.parametrize("peer, down_after", [("redis", 5000), ("valkey", 30_000), ("cluster", None)])
-def test_an_interrupted_cutover_loses_no_write_and_freezes_no_source(peer, down_after, node, chance, journals,
-                                                                     tmp_path):
-    if peer == "cluster":
-        servers, sentinels = start_valkey_cluster(), []
-    else:
-        servers = [start_peer(peer, NO_DELAY) for _ in range(3)]
-        for replica in servers[1:]:
-            follow(replica, servers[0])
-        sentinels = start_sentinels(servers[0], 3, down_after)
-    counters = []
-    for tag in "ab":  # These are in different halves of the slots.
-        master = servers[key_slot(tag) * 2 // SLOTS if peer == "cluster" else 0]
-        master.client().pipeline([("SET", f"{{{tag}}}{i}", i, "EX", 3600) for i in range(10_000)])
-        counters.append(Counter(master, tag))
-    words = ("--cutover", "--flush", "--yes", source_url(servers[0]))
+def read_as_kvrocks_allows(client):
+    reads = {"+string": ("GET",), "+bitmap": ("GET",), "+list": ("LRANGE", 0, -1), "+set": ("SMEMBERS",),
+             "+hash": ("HGETALL",), "+zset": ("ZRANGE", 0, -1, "WITHSCORES")}
+    values = {}
+    for key in client.call("KEYS", "[slbhzx]*"):
+        kind = client.call("TYPE", key)
+        value = read_stream(client, key) if kind == "+stream" else client.call(reads[kind][0], key, *reads[kind][1:])
+        if kind in ("+set", "+hash"):
+            value = sorted(value) if kind == "+set" else redis_diff.fields(value)
+        values[key] = replicated_part((kind, value)) if kind == "+zset" else value, client.call("PTTL", key) > 0
+    return values
 
-    def expect_all_writes():
-        assert all(int(node.command("GET", counter.key)) == counter.acknowledged for counter in counters)
+
+def test_a_migration_from_kvrocks_loses_nothing(node, chance, tmp_path):
+    """Kvrocks can neither pause nor notify, so an import must fail while it still takes writes."""
+    source = Reference(binary=paths.peer("kvrocks"))
+    source.start(command=[source.binary, "--port", str(source.port), "--bind", "127.0.0.1", "--dir", source.folder,
+                          "--workers", "2"])
+    url, writer = source_url(source), redis_diff.Client(source.port, 2)
+    counters = start_counters(lambda half: source, 10_000)
+    assert "use --follow instead" in refusal(ctl("import", "--cutover", url, node=node))
+
+    def write_until(running, text):
+        wait_until(f"the import says {text}",
+                   lambda: write_to_kvrocks(writer, chance) or text in running.said() or running.process.poll())
 
     for _ in range(20):
-        with RunningImport(tmp_path, node, *words) as running:
-            # Each phase gets its share of the signals, however short it is.
-            phase, seconds = chance.choice([("", 2), ("waiting for the source", 2), ("writes now", 0.3),
-                                            ("keys compared", 0.3), ("pausing the source", 0.02)])
-            running.await_line(phase)
-            time.sleep(chance.uniform(0, seconds))
-            running.process.send_signal(chance.choice([signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGKILL]))
-            code = running.wait()
-            if code == 0 or "clients can move" in running.said():
-                expect_all_writes()
-            if "--unpause undoes" in running.said():  # The signal came too late to prevent the cutover.
-                succeeded(ctl("import", "--unpause", source_url(servers[0])))
-                shutil.rmtree(journals)
+        with RunningImport(tmp_path, node, "--follow", "--flush", "--yes", url) as running:
+            write_until(running, chance.choice(("", "scans its keys", "keys (", "caught up")))
+            time.sleep(chance.uniform(0, 1))
+            running.process.send_signal(chance.choice(SIGNALS))
+            assert running.wait() != 0
         for counter in counters:
             counter.await_progress()
-        assert all(down_after_ms(sentinel) == down_after for sentinel in sentinels)
 
-    with RunningImport(tmp_path, node, *words) as running:
-        running.await_line("waiting for the clients to move")
+    with RunningImport(tmp_path, node, "--follow", "--flush", "--yes", url) as running:
+        write_until(running, "caught up")
+        for _ in range(200):
+            write_to_kvrocks(writer, chance)
         for counter in counters:
-            counter.move()
-        assert running.wait() == 0
-    expect_all_writes()
-    assert node.command("DBSIZE") == 20_002
-    assert all(b"paused_actions:none" not in server.command("INFO", "clients") for server in servers)
-    assert not any("+odown" in sentinel.log.read_text() for sentinel in sentinels)
+            counter.finish()
+        assert running.finish() == 0 and " keys compared, 0 differences" in running.said()
+    expect_all_writes(node, counters)
+    ours, theirs = read_as_kvrocks_allows(redis_diff.Client(node.port, 2)), read_as_kvrocks_allows(writer)
+    assert ours == theirs, first_difference(ours, theirs)
+
+    assert source.command("PFADD", "visitors", 1) == 1
+    assert "cannot import the type hyperloglog" in refusal(ctl("import", "--flush", "--yes", url, node=node))
+
+
+def test_redis_6_may_claim_a_deleted_entry(node, tmp_path):
+    """Redis 6 keeps the entry pending for its new consumer, whereas later versions and Kiwi drop it."""
+    source = start_peer("redis-6.2", NO_DELAY)
+    source.client().pipeline([("XADD", "x", "1-1", "f", 1), ("XADD", "x", "2-1", "f", 2),
+                              ("XGROUP", "CREATE", "x", "g", 0), ("XREADGROUP", "GROUP", "g", "a", "STREAMS", "x", ">"),
+                              ("XDEL", "x", "1-1")])
+    with RunningImport(tmp_path, node, "--follow", source_url(source)) as running:
+        running.await_line("clients can move")
+        assert len(source.command("XCLAIM", "x", "g", "b", 0, "1-1", "2-1", "JUSTID")) == 2
+        assert running.finish() == 0 and "1 keys compared, 0 differences" in running.said()
+    assert [entry[:2] for entry in node.command("XPENDING", "x", "g", "-", "+", 9)] == [[b"2-1", b"b"]]
 
 
 @pytest.mark.parametrize("peer", ["redis-7.0", "reference", "redis", "valkey"])

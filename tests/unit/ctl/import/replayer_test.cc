@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "ctl/import/held_expiry.h"
-#include "ctl/import/redis_source.h"
+#include "ctl/import/source.h"
 
 namespace kiwi::ctl {
 namespace {

@@ -1,0 +1,88 @@
+// A feed brings the keys of one source server to Kiwi, and then its changes.
+//
+// There are two kinds. The replica feed reads the replication stream, and is used wherever the source allows
+// PSYNC. The scan feed needs only ordinary reads. The rest of an import is the same for both.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+
+#include "base/clock.h"
+#include "base/function_ref.h"
+#include "ctl/import/import.h"
+#include "ctl/import/key_state.h"
+#include "ctl/import/source.h"
+#include "ctl/import/target.h"
+
+namespace kiwi::ctl {
+
+// How long a feed tries to reach its server, and how long once the operator has asked to stop.
+inline constexpr int64_t kReconnectNs = 60'000'000'000;
+inline constexpr int64_t kReconnectAtStopNs = 2'000'000'000;
+// Interval between a feed's progress lines.
+inline constexpr int64_t kFeedReportNs = 10'000'000'000;
+
+// The reason that the report gives for each write after a cutover.
+inline constexpr char kLateWrite[] = "the source has executed it after the cutover";
+// Returns the kAborted error for a server whose writes cannot be listed. `what` follows its address.
+inline Status WritesUnknown(const Address& server, const std::string& what) {
+  return {StatusCode::kAborted,
+          server.ToString() + " " + what +
+              ", so it may have taken writes that Kiwi lacks; stop it, and move its clients"};
+}
+
+// The collaborators of a feed, which must outlive it.
+struct FeedContext {
+  const ImportOptions* options = nullptr;
+  const std::atomic<bool>* stop = nullptr;
+  SourceServer* server = nullptr;
+  ImportTarget* target = nullptr;
+  Replayer* replayer = nullptr;  // For this feed alone.
+  ImportReport* report = nullptr;
+  Clock* clock = nullptr;
+  // Prefix of progress lines. Empty unless several feeds share the target.
+  std::string label = {};
+  std::string advice = {};  // Ends the progress line once the feed is close().
+  // Called while the feed waits for its server; runs KeepAlive on all feeds.
+  std::function<void()> keep_alive = {};
+};
+
+// Call Copy first. After an error, Kiwi may differ from the source. Not thread-safe.
+class Feed {
+ public:
+  virtual ~Feed() = default;
+
+  // Copies all keys and function libraries. Calls `begin`, possibly several times, once the server has
+  // delivered data and before Kiwi changes.
+  virtual Status Copy(FunctionRef<Status()> begin) = 0;
+  // Forwards some changes, and waits up to wait_ms for more.
+  virtual Status Step(int64_t wait_ms) = 0;
+  // Forwards the changes that the feed knows of, and waits until Kiwi has executed them.
+  virtual Status CatchUp() = 0;
+  // Also finds the other changes, which may mean reading all keys. If the server takes no writes
+  // meanwhile, Kiwi then has all its data.
+  virtual Status CatchUpFully() = 0;
+  // Reports the writes since the last CatchUpFully instead of forwarding them. Skips a server that cannot be
+  // reached. Only this method and KeepAlive may be called afterwards.
+  virtual Status ReportLateWrites() = 0;
+  // Keeps the server from dropping the feed's connection. Does not use the target.
+  virtual void KeepAlive() = 0;
+
+  // Returns true if Kiwi is less than a second behind, as far as the feed can tell.
+  virtual bool close() const = 0;
+  // Returns true if the server has ended, and Kiwi has all that it is known to have sent.
+  virtual bool source_ended() const = 0;
+  // Returns a counter that rises whenever the feed finds a write.
+  virtual uint64_t changes() const = 0;
+};
+
+// Sends PSYNC, and waits until the server begins to send its data. Returns null and sets *refusal if the
+// server forbids PSYNC or does not know it.
+Result<std::unique_ptr<Feed>> OpenReplicaFeed(const FeedContext& context, std::string* refusal);
+
+std::unique_ptr<Feed> MakeScanFeed(const FeedContext& context, const KeyReadOptions& reads);
+
+}  // namespace kiwi::ctl

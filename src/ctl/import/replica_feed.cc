@@ -1,0 +1,489 @@
+// The feed that acts as a replica: PSYNC yields an RDB file, and then every write as a command.
+#include <poll.h>
+
+#include <algorithm>
+#include <array>
+#include <chrono>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <thread>
+#include <utility>
+#include <vector>
+
+#include "base/numbers.h"
+#include "base/split_args.h"
+#include "base/text.h"
+#include "ctl/import/feed.h"
+#include "ctl/output.h"
+#include "rdb/format/file_reader.h"
+
+namespace kiwi::ctl {
+namespace {
+
+// --- The replication protocol ---
+
+constexpr int kSilenceMs = 60'000;         // A master pings every ten seconds.
+constexpr int kKiwiSilenceMs = 3'600'000;  // Kiwi is silent while it writes the file.
+constexpr size_t kMarkBytes = 40;
+constexpr size_t kReadBytes = size_t{256} << 10;
+
+Status Refused(const std::string& what, const std::string& why) {
+  return {StatusCode::kInvalidArgument, "the source refused " + what + ": " + why};
+}
+
+std::vector<std::string> Words(const std::string& line) {
+  std::vector<std::string> words(1);
+  for (const char c : line) {
+    if (c == ' ') {
+      words.emplace_back();
+    } else {
+      words.back() += c;
+    }
+  }
+  return words;
+}
+
+// The replica's end of a replication link. All methods return kNetwork if the connection breaks.
+class ReplicationStream {
+ public:
+  // `on_wait` runs about once a second while the master prepares its data.
+  ReplicationStream(SourceServer* server, std::function<void()> on_wait)
+      : server_(server), on_wait_(std::move(on_wait)) {}
+
+  // Requests all data, which Read then returns as an RDB file. With `only_data`, no commands follow. Sets
+  // *refusal instead if the server will never allow PSYNC.
+  Status Synchronize(bool only_data, std::string* refusal);
+  // Blocks until bytes arrive. They may extend beyond the end of the file.
+  Result<size_t> Read(char* out, size_t size);
+  // Ends the transfer of the file. `rest` holds the bytes that Read returned beyond its end.
+  Status EndFile(uint64_t file_bytes, std::string_view rest);
+
+  // Takes the next command. Returns false if none has arrived; poll fd() then.
+  Result<bool> NextCommand(Command* args);
+  // Reconnects, and continues after the last command. Returns kAborted if the master's backlog is too short.
+  Status Resume();
+  // Tells the master that Kiwi has executed the stream up to `offset`.
+  void Acknowledge(uint64_t offset);
+  // Keeps the master from timing out the link.
+  void SendNewline();
+
+  int fd() const { return client_->fd(); }
+  // Returns the replication offset at the end of the last command taken.
+  uint64_t offset() const { return begin_ + commands_.bytes(); }
+  bool within_command() const { return commands_.within_command(); }
+
+ private:
+  Status Connect();
+  Result<std::string> ReadLine();
+  // Returns the first line of the reply.
+  Result<std::string> SendPsync(const std::string& id, const std::string& offset);
+
+  SourceServer* const server_;
+  const std::function<void()> on_wait_;
+  std::unique_ptr<Client> client_;
+  std::string received_;  // Not yet returned by Read.
+  std::string end_mark_;  // Ends the file; empty if file_bytes_ is known.
+  uint64_t file_bytes_ = 0;
+  bool only_data_ = false;
+  std::string replication_id_;
+  uint64_t begin_ = 0;  // Replication offset of the first byte of commands_.
+  CommandReader commands_;
+};
+
+Status ReplicationStream::Connect() {
+  KIWI_ASSIGN_OR_RETURN(client_,
+                        client_ == nullptr ? server_->TakeConnection() : server_->Connect());
+  KIWI_ASSIGN_OR_RETURN(const Value pong, client_->Command({"PING"}));
+  if (pong.error) return Refused("PING", pong.text);
+  // The link announces no port, so Sentinels and the fence ignore it. Valkey sends hash fields that expire
+  // only to replicas of version 9. Old servers refuse these options, and need none of them.
+  KIWI_RETURN_IF_ERROR(client_->Command({"REPLCONF", "version", "9.1.0"}).status());
+  return client_->Command({"REPLCONF", "capa", "eof", "capa", "psync2"}).status();
+}
+
+// Skips the empty lines that the master sends while it prepares the data.
+Result<std::string> ReplicationStream::ReadLine() {
+  while (true) {
+    const size_t end = received_.find('\n');
+    if (end != std::string::npos) {
+      std::string line = received_.substr(0, end);
+      received_.erase(0, end + 1);
+      if (line.ends_with('\r')) line.pop_back();
+      if (!line.empty()) return line;
+      on_wait_();
+      continue;
+    }
+    std::array<char, 1024> bytes;
+    const std::string before = std::exchange(received_, {});
+    KIWI_ASSIGN_OR_RETURN(const size_t n, Read(bytes.data(), bytes.size()));
+    received_ = before + std::string(bytes.data(), n);
+    if (n == 0) return Status(StatusCode::kNetwork, "the source closed the connection");
+  }
+}
+
+Result<std::string> ReplicationStream::SendPsync(const std::string& id, const std::string& offset) {
+  received_.clear();
+  std::string request;
+  AppendCommand({"PSYNC", id, offset}, &request);
+  KIWI_RETURN_IF_ERROR(client_->Write(request));
+  return ReadLine();
+}
+
+Status ReplicationStream::Synchronize(bool only_data, std::string* refusal) {
+  KIWI_RETURN_IF_ERROR(Connect());
+  only_data_ = only_data;
+  // Since Redis 6.2, this keeps the master from buffering changes.
+  if (only_data) KIWI_RETURN_IF_ERROR(client_->Command({"REPLCONF", "rdb-only", "1"}).status());
+  KIWI_ASSIGN_OR_RETURN(std::string line, SendPsync("?", "-1"));
+  const std::vector<std::string> words = Words(line);
+  // Other codes, such as LOADING and NOMASTERLINK, mean that the server's data are not complete.
+  if (words[0] == "-ERR" || words[0] == "-NOPERM") {
+    *refusal = line.substr(1);
+    return {};
+  }
+  if (words.size() != 3 || words[0] != "+FULLRESYNC" || !ParseUint64(words[2], &begin_)) {
+    return Refused("PSYNC", line.substr(1));
+  }
+  replication_id_ = words[1];
+  KIWI_ASSIGN_OR_RETURN(line, ReadLine());
+  if (line.starts_with("$EOF:") && line.size() == 5 + kMarkBytes) {
+    end_mark_ = line.substr(5);
+  } else if (!line.starts_with('$') || !ParseUint64(line.substr(1), &file_bytes_)) {
+    return Refused("to send its data", line);
+  }
+  return {};
+}
+
+Result<size_t> ReplicationStream::Read(char* out, size_t size) {
+  if (!received_.empty()) {
+    const size_t n = received_.copy(out, size);
+    received_.erase(0, n);
+    return n;
+  }
+  while (true) {
+    KIWI_ASSIGN_OR_RETURN(const std::optional<size_t> n, client_->ReadSome(out, size));
+    if (n) return *n;
+    pollfd ready = {fd(), POLLIN, 0};
+    if (poll(&ready, 1, server_->is_kiwi() ? kKiwiSilenceMs : kSilenceMs) == 0) {
+      return Status(StatusCode::kNetwork, "the source has stopped sending");
+    }
+  }
+}
+
+Status ReplicationStream::EndFile(uint64_t file_bytes, std::string_view rest) {
+  received_.insert(0, rest);
+  if (end_mark_.empty() && file_bytes != file_bytes_) {
+    return {StatusCode::kCorruption, "the source announced " + std::to_string(file_bytes_) +
+                                         " bytes of data, which ended after " +
+                                         std::to_string(file_bytes)};
+  }
+  std::string mark(end_mark_.size(), '\0');
+  for (size_t at = 0; at < mark.size();) {
+    KIWI_ASSIGN_OR_RETURN(const size_t n, Read(mark.data() + at, mark.size() - at));
+    if (n == 0)
+      return {StatusCode::kNetwork, "the source closed the connection before the end of its data"};
+    at += n;
+  }
+  if (mark != end_mark_) return {StatusCode::kCorruption, "something else follows the data"};
+  commands_.Feed(std::exchange(received_, {}));
+  return {};
+}
+
+Result<bool> ReplicationStream::NextCommand(Command* args) {
+  while (true) {
+    KIWI_ASSIGN_OR_RETURN(const bool complete, commands_.Next(args));
+    if (complete) return true;
+    std::string bytes(kReadBytes, '\0');
+    KIWI_ASSIGN_OR_RETURN(const std::optional<size_t> n,
+                          client_->ReadSome(bytes.data(), bytes.size()));
+    if (!n) return false;
+    if (*n == 0) return Status(StatusCode::kNetwork, "the source closed the connection");
+    commands_.Feed(std::string_view(bytes).substr(0, *n));
+  }
+}
+
+Status ReplicationStream::Resume() {
+  begin_ = offset();
+  commands_ = {};
+  KIWI_RETURN_IF_ERROR(Connect());
+  KIWI_ASSIGN_OR_RETURN(const std::string line,
+                        SendPsync(replication_id_, std::to_string(begin_ + 1)));
+  if (line.starts_with('-')) return Refused("PSYNC", line.substr(1));
+  const std::vector<std::string> words = Words(line);
+  if (words[0] != "+CONTINUE") {
+    return {StatusCode::kAborted,
+            "the source no longer has the changes since the connection broke (repl-backlog-size): "
+            "start the import again, with --flush"};
+  }
+  if (words.size() > 1) replication_id_ = words[1];
+  commands_.Feed(std::exchange(received_, {}));
+  return {};
+}
+
+void ReplicationStream::Acknowledge(uint64_t offset) {
+  std::string ack;
+  AppendCommand({"REPLCONF", "ACK", std::to_string(offset)}, &ack);
+  (void)client_->Write(ack);  // The next read reports a broken connection.
+}
+
+// A master that sends only data closes the connection after them. A write would then reset the connection,
+// and discard the data that have not been read yet.
+void ReplicationStream::SendNewline() {
+  if (!only_data_) (void)client_->Write("\n");
+}
+
+// --- The feed ---
+
+constexpr int64_t kSecondNs = 1'000'000'000;
+// A source that reports no offset counts as caught up after this much silence.
+constexpr int64_t kQuietNs = 2 * kSecondNs;
+// A source that owes changes counts as failed after this much silence.
+constexpr int64_t kStalledNs = 30 * kSecondNs;
+constexpr int kLateWritesSilenceMs = 10'000;
+// A source counts as ended after refusing this many connections in a row.
+constexpr int kRefusedConnections = 3;
+
+// Returns true if a failure to read the offset shows an outage, so that silence proves nothing.
+bool IsOutOfService(const Status& why, bool told_before) {
+  return why.code() == StatusCode::kUnavailable ||
+         (told_before && why.code() != StatusCode::kInvalidArgument);
+}
+
+bool ChangesData(const Command& command) {
+  constexpr std::array<std::string_view, 7> kOthers = {"ping", "replconf", "select",  "multi",
+                                                       "exec", "publish",  "spublish"};
+  return std::ranges::none_of(
+      kOthers, [&command](std::string_view name) { return EqualsLower(command[0], name); });
+}
+
+class ReplicaFeed final : public Feed {
+ public:
+  explicit ReplicaFeed(const FeedContext& context)
+      : context_(context),
+        server_(context.server),
+        pipeline_(&context.target->pipeline()),
+        replayer_(context.replayer),
+        clock_(context.clock),
+        stream_(context.server, context.keep_alive) {}
+
+  Status Open(std::string* refusal) {
+    return stream_.Synchronize(/*only_data=*/!context_.options->forwards_changes(), refusal);
+  }
+
+  Status Copy(FunctionRef<Status()> begin) override;
+  Status Step(int64_t wait_ms) override;
+  Status CatchUp() override;
+  Status CatchUpFully() override { return CatchUp(); }
+  Status ReportLateWrites() override;
+  void KeepAlive() override { stream_.SendNewline(); }
+
+  bool close() const override { return master_offset_ ? close_ : pipeline_->idle(); }
+  bool source_ended() const override { return source_ended_; }
+  uint64_t changes() const override { return replayer_->commands(); }
+
+ private:
+  // Forwards the commands that have arrived, until the pipeline is full.
+  Status ForwardAll();
+  // Acknowledges the position to the source, and prints the lag.
+  void Report();
+  // Resumes a broken stream, or finds that the source has ended.
+  Status Reconnect(const Status& why);
+  Status OnSourceEnded(bool within_command);
+  void ReportWrite(const Command& command) const;
+  Result<uint64_t> AskOffset();
+  bool Stopping() const { return *context_.stop; }
+  // Returns the replication offset up to which Kiwi has executed the stream.
+  uint64_t Position();
+  // Returns true if the pipeline's position refers to this stream alone.
+  bool InOrder() const { return context_.label.empty() && !pipeline_->sharded(); }
+
+  const FeedContext context_;
+  SourceServer* const server_;
+  ShardedPipeline* const pipeline_;
+  Replayer* const replayer_;
+  Clock* const clock_;
+  ReplicationStream stream_;
+  std::optional<uint64_t> master_offset_;  // The last one that the source has reported.
+  bool close_ = false;
+  bool source_ended_ = false;
+  uint64_t settled_ = 0;  // The stream's offset when the pipeline was last idle.
+  int64_t reported_ns_ = 0;
+  int64_t second_ns_ = 0;
+};
+
+Status ReplicaFeed::Copy(FunctionRef<Status()> begin) {
+  rdb::FileReader reader([this](char* out, size_t size) { return stream_.Read(out, size); });
+  rdb::FileEntry entry;
+  Result<bool> more = reader.Next(&entry);
+  if (more.ok()) KIWI_RETURN_IF_ERROR(begin());
+  for (; more.ok() && *more; more = reader.Next(&entry)) {
+    KIWI_RETURN_IF_ERROR(context_.target->Add(std::exchange(entry, {})));
+  }
+  KIWI_RETURN_IF_ERROR(context_.target->Flush());
+  KIWI_RETURN_IF_ERROR(more.status().WithContext("the data of the source"));
+  return stream_.EndFile(reader.offset(), reader.rest());
+}
+
+uint64_t ReplicaFeed::Position() {
+  if (pipeline_->idle() && !replayer_->in_transaction()) return settled_ = stream_.offset();
+  return InOrder() ? pipeline_->position() : settled_;
+}
+
+Status ReplicaFeed::CatchUp() {
+  Result<uint64_t> goal = AskOffset();
+  int64_t progress_ns = clock_->MonotonicNs();
+  while (!source_ended_) {
+    const uint64_t before = stream_.offset();
+    KIWI_RETURN_IF_ERROR(Step(10));
+    const int64_t now_ns = clock_->MonotonicNs();
+    const bool lost = !goal.ok() && IsOutOfService(goal.status(), master_offset_.has_value());
+    if (!lost && (stream_.offset() != before || !pipeline_->idle())) progress_ns = now_ns;
+    const bool complete =
+        goal.ok() ? stream_.offset() >= *goal : !lost && now_ns - progress_ns > kQuietNs;
+    if (complete && !replayer_->in_transaction()) break;
+    if (now_ns - progress_ns > kStalledNs) {
+      return {StatusCode::kAborted,
+              "the source does not send its last changes, so Kiwi lacks them"};
+    }
+    if (lost) goal = AskOffset();
+  }
+  return pipeline_->Flush();
+}
+
+Status ReplicaFeed::Step(int64_t wait_ms) {
+  const Status status = ForwardAll();
+  if (status.code() == StatusCode::kNetwork) {
+    KIWI_RETURN_IF_ERROR(pipeline_->Flush());
+    return Reconnect(status);
+  }
+  KIWI_RETURN_IF_ERROR(status);
+  if (const int64_t now_ns = clock_->MonotonicNs(); now_ns - second_ns_ >= kSecondNs) {
+    second_ns_ = now_ns;
+
+    if (!InOrder()) KIWI_RETURN_IF_ERROR(pipeline_->Flush());
+    Report();
+  }
+  return pipeline_->Pump(wait_ms, pipeline_->full() ? -1 : stream_.fd());
+}
+
+Status ReplicaFeed::ForwardAll() {
+  // Bounds the call, so that a busy source cannot starve the caller.
+  constexpr int kCommandsMax = 10'000;
+  Command command;
+  for (int i = 0; i < kCommandsMax && !pipeline_->full(); ++i) {
+    KIWI_ASSIGN_OR_RETURN(const bool complete, stream_.NextCommand(&command));
+    if (!complete) break;
+    if (EqualsLower(command[0], "replconf")) {  // GETACK, for a client in WAIT.
+      KIWI_RETURN_IF_ERROR(pipeline_->Flush());
+      stream_.Acknowledge(Position());
+    } else {
+      KIWI_RETURN_IF_ERROR(replayer_->Add(std::exchange(command, {}), stream_.offset()));
+    }
+  }
+  return {};
+}
+
+Result<uint64_t> ReplicaFeed::AskOffset() {
+  Result<uint64_t> offset = server_->MasterOffset();
+  if (offset.ok()) master_offset_ = *offset;
+  return offset;
+}
+
+void ReplicaFeed::Report() {
+  const uint64_t position = Position();
+  stream_.Acknowledge(position);  // After a diskless transfer, the stream starts only now.
+  const bool was_close = std::exchange(close_, master_offset_ && position >= *master_offset_);
+  const Result<uint64_t> offset = AskOffset();
+  if (close_ == was_close && second_ns_ - reported_ns_ < kFeedReportNs) return;
+  reported_ns_ = second_ns_;
+  std::string line = context_.label + std::to_string(replayer_->commands()) + " commands followed";
+  if (!offset.ok()) {
+    line += "; how many are left is unknown: " + std::string(offset.status().message());
+  } else {
+    line += ", " + std::to_string(*offset - std::min(*offset, position)) + " bytes behind";
+    if (close_) line += ", less than a second" + context_.advice;
+  }
+  PrintLine(line);
+}
+
+Status ReplicaFeed::Reconnect(const Status& why) {
+  PrintNote(std::string(why.message()) + "; connecting again");
+  const bool within_command = stream_.within_command();
+  const int64_t broken_ns = clock_->MonotonicNs();
+  int refused = 0;
+  while (true) {
+    (void)AskOffset();  // Shows what is missing if the source ends before Resume.
+    const Status status = stream_.Resume();
+    if (status.ok() || status.code() == StatusCode::kAborted) return status;
+    refused = NobodyListens(server_->address().address) ? refused + 1 : 0;
+    if (refused > 0 &&
+        (Stopping() || (refused >= kRefusedConnections && !context_.options->until_stopped))) {
+      return OnSourceEnded(within_command);
+    }
+    // A source that is just shutting down resets the connection, and refuses the next one.
+    const int64_t patience_ns = Stopping() ? kReconnectAtStopNs : kReconnectNs;
+    if ((Stopping() || !context_.options->until_stopped) &&
+        clock_->MonotonicNs() - broken_ns > patience_ns) {
+      return {StatusCode::kAborted, "the source cannot be reached, and may have changed since: " +
+                                        std::string(status.message())};
+    }
+    std::this_thread::sleep_for(std::chrono::seconds(1));
+  }
+}
+
+Status ReplicaFeed::OnSourceEnded(bool within_command) {
+  if (server_->has_peers()) {
+    return {StatusCode::kAborted,
+            "this node of the source has ended, but the others may take writes: start the import "
+            "again from one of them, with --flush"};
+  }
+  if (within_command || replayer_->in_transaction() ||
+      stream_.offset() < master_offset_.value_or(0)) {
+    return {StatusCode::kAborted,
+            "the source ended before it had sent its last changes, so Kiwi lacks them"};
+  }
+  PrintNote("the source has ended; Kiwi has all that it sent");
+  source_ended_ = true;
+  return {};
+}
+
+Status ReplicaFeed::ReportLateWrites() {
+  const Address& address = server_->address().address;
+  const Result<uint64_t> goal = server_->MasterOffset();
+  for (Command command;;) {
+    const Result<bool> complete = stream_.NextCommand(&command);
+    if (!complete.ok()) {
+      const Status resumed = stream_.Resume();
+      if (resumed.code() == StatusCode::kAborted) {
+        return WritesUnknown(address, "cannot continue its replication stream");
+      }
+      if (!resumed.ok()) return {};
+    } else if (*complete) {
+      if (ChangesData(command)) ReportWrite(command);
+    } else if (!goal.ok() || stream_.offset() >= *goal) {
+      stream_.Acknowledge(stream_.offset());
+      return {};
+    } else if (pollfd ready = {stream_.fd(), POLLIN, 0};
+               poll(&ready, 1, kLateWritesSilenceMs) == 0) {
+      return WritesUnknown(address, "does not send its last changes");
+    }
+  }
+}
+
+void ReplicaFeed::ReportWrite(const Command& command) const {
+  constexpr size_t kKeyBytesMax = 200;
+  std::string what = QuoteArg(command[0]);
+  if (command.size() > 1) what += " " + QuoteArg(command[1].substr(0, kKeyBytesMax));
+  context_.report->Miss(what + " on " + server_->address().address.ToString(), kLateWrite);
+}
+
+}  // namespace
+
+Result<std::unique_ptr<Feed>> OpenReplicaFeed(const FeedContext& context, std::string* refusal) {
+  auto feed = std::make_unique<ReplicaFeed>(context);
+  KIWI_RETURN_IF_ERROR(feed->Open(refusal));
+  return std::unique_ptr<Feed>(refusal->empty() ? std::move(feed) : nullptr);
+}
+
+}  // namespace kiwi::ctl

@@ -1,0 +1,118 @@
+// The running servers from which an import reads.
+#pragma once
+
+#include <cstdint>
+#include <deque>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "client/client.h"
+#include "ctl/member.h"
+#include "ctl/queries.h"
+#include "shard/core/slots.h"
+
+namespace kiwi::ctl {
+
+// The connections of an import have this name, which tells them from those of applications.
+inline constexpr char kImportClientName[] = "kiwi-ctl-import";
+
+// redis[s]://[[user]:password@]host[:port]
+struct SourceAddress {
+  Address address;
+  client::ConnectOptions connect;
+  ServerIdentity identity = {};  // Verified by each connection.
+};
+// Returns true if the URL asks for TLS.
+inline bool IsTlsUrl(std::string_view url) { return url.starts_with("rediss://"); }
+// `connect` must have a TLS context exactly if IsTlsUrl(url). The URL or KIWI_IMPORT_AUTH adds the login.
+Result<SourceAddress> ParseSource(const std::string& url, client::ConnectOptions connect);
+
+// Returns true if the host refuses connections to the port. Unlike a timeout, that proves that the server is
+// not running. Blocks for up to a second for each of the host's addresses.
+bool NobodyListens(const Address& address);
+
+// One running server of the source: Redis, Valkey, Kvrocks or a node of Kiwi. Not thread-safe.
+class SourceServer final : public Queryable {
+ public:
+  explicit SourceServer(SourceAddress source) : source_(std::move(source)) {}
+
+  // Connects if necessary. Returns kNetwork if the server cannot be reached, and kUnavailable if it keeps
+  // loading, running a script or waiting for a leader.
+  Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
+  // Returns a connection for the caller's own use. Hands over that of AskAll if there is one, so that
+  // a plain import needs only one connection.
+  Result<std::unique_ptr<client::Client>> TakeConnection();
+  // Opens an additional connection.
+  Result<std::unique_ptr<client::Client>> Connect() const;
+  const SourceAddress& address() const { return source_; }
+
+  // Call this first if the source is a node of Kiwi. Returns its ClusterFingerprint. Later
+  // connections must reach the same node.
+  Result<std::string> RecognizeKiwi();
+  bool is_kiwi() const { return members_ > 0; }
+  // Makes a node of Kiwi apply all that its cluster has acknowledged. Returns kUnavailable if it cannot.
+  Status AwaitCluster();
+  // Returns true if other nodes can take writes while this server is down.
+  bool has_peers() const { return members_ > 1 || assumes_peers_; }
+  void AssumePeers() { assumes_peers_ = true; }
+
+  // Returns the server's replication offset. Fails as AskAll does, or with kInvalidArgument if the server
+  // does not report it.
+  Result<uint64_t> MasterOffset();
+
+ private:
+  Result<Replies> AskOnce(uint64_t db, const std::vector<Command>& commands);
+
+  SourceAddress source_;
+  std::unique_ptr<client::Client> client_;
+  uint64_t selected_db_ = 0;
+  size_t members_ = 0;  // Size of Kiwi's cluster at the start; 0 for other servers.
+  bool assumes_peers_ = false;
+};
+
+// A line of CLUSTER NODES.
+struct ListedNode {
+  std::string id;
+  std::string endpoint;  // ip:port[@bus-port[,host name[,...]]]
+  std::string master;
+  bool myself = false;
+  bool connected = false;
+  bool migrating = false;
+  shard::SlotSet slots;
+
+  Member AsMember(bool tls) const;
+};
+
+// Parses a reply to CLUSTER NODES. Returns kInvalidArgument for malformed slots.
+Result<std::vector<ListedNode>> ParseClusterNodes(const std::string& text);
+
+// The server that the operator has named, or all masters of its cluster. Commands without keys go to the
+// first server. Not thread-safe.
+class SourceCluster final : public Queryable {
+ public:
+  explicit SourceCluster(const SourceAddress& named) { servers_.emplace_back(named); }
+
+  // Replaces the named server by the masters that have slots, unless it has all keys itself. Call this once,
+  // for a server in cluster mode.
+  Status FindMasters(bool is_kiwi);
+  // Fails if a slot is migrating, is not served, or has another master than at first. The streams of two masters have no
+  // common order, so a key that has moved may be missing.
+  Status CheckUnchanged();
+
+  std::deque<SourceServer>& servers() { return servers_; }
+  SourceServer& first() { return servers_.front(); }
+  bool several() const { return servers_.size() > 1; }
+
+  Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
+  Status ForEachPart(const PartVisitor& visit) override;
+
+ private:
+  std::deque<SourceServer> servers_;
+  std::vector<shard::SlotSet> slots_;  // By server; empty before FindMasters.
+  bool is_kiwi_ = false;
+};
+
+}  // namespace kiwi::ctl
