@@ -136,3 +136,15 @@ def test_a_write_after_the_cutover_is_reported(events, node, source, tmp_path):
         straggler.close()
         assert running.wait() == 1
     assert node.command("GET", "k") == b"1"
+
+
+@pytest.mark.slow
+def test_scanned_keys_reach_their_shards(start_shards, source, tmp_path):
+    shards = start_shards(2)
+    keys = [shards.key_on(index) for index in range(2)]
+    ok(source.command("SET", keys[0], "moved"))
+    with RunningImport(tmp_path, shards.leader(0), "--follow", managed_url([source])) as running:
+        running.await_line("caught up")
+        ok(source.command("RENAME", *keys))
+        assert running.finish() == 0
+    assert [shards.command("GET", key) for key in keys] == [None, b"moved"]
