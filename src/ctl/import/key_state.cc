@@ -410,12 +410,15 @@ std::string Difference(const KeyState& source, const KeyState& kiwi, int64_t now
   return difference.empty() || DifferenceWithout(source, kiwi, omit).empty() ? "" : difference;
 }
 
-uint64_t ValueDigest(const KeyState& key) {
+KeyDigest DigestOf(const KeyState& key) {
   const std::optional<Contents> contents = ContentsOf(key, {});
-  if (!contents) return Checksum64(key.payload);
-  if (contents->parts.empty()) return 0;
-  auto digest = static_cast<uint64_t>(contents->type);
-  for (const std::string& part : contents->parts) digest = Hash64(part, digest);
+  if (!contents) return {.value = Checksum64(key.payload)};
+  if (contents->parts.empty()) return {};
+  KeyDigest digest{.value = static_cast<uint64_t>(contents->type)};
+  for (const std::string& part : contents->parts) digest.value = Hash64(part, digest.value);
+  std::string times;
+  for (const int64_t at_ms : contents->field_expiries_ms) PutFixed(&times, at_ms);
+  digest.field_expiries = Checksum64(times);
   return digest;
 }
 

@@ -40,8 +40,14 @@ Result<std::vector<KeyState>> ReadKeyStates(Queryable* server, uint64_t db,
 std::string Difference(const KeyState& source, const KeyState& kiwi, int64_t now_ms,
                        bool old_source = false);
 
-// Returns a hash of the value that is equal on all servers, or 0 for a missing key. Ignores expiry times.
-uint64_t ValueDigest(const KeyState& key);
+// Hashes that do not depend on the encoding of a value. Both are 0 for a missing key.
+struct KeyDigest {
+  uint64_t value = 0;           // Equal on all servers.
+  uint64_t field_expiries = 0;  // Comparable only within one server, because clocks differ.
+
+  bool operator==(const KeyDigest&) const = default;
+};
+KeyDigest DigestOf(const KeyState& key);
 
 // Applies `convert` to the Unix expiry time of each hash field. Leaves other payloads unchanged.
 void ConvertFieldExpiries(int64_t (*convert)(int64_t at_ms), std::string* payload);

@@ -135,7 +135,7 @@ class ScanFeed final : public Feed {
   // The version of a key that the feed has last written. A default Fingerprint stands for a missing key.
   struct Fingerprint {
     uint64_t payload_hash = 0;  // Cheap to compare, but changes with the source's encoding.
-    uint64_t digest = 0;        // ValueDigest, which is equal in the source and in Kiwi.
+    KeyDigest digest = {};
     int64_t expires_at_ms = 0;
     uint64_t scan = 0;  // The last scan during which the key existed.
   };
@@ -165,10 +165,10 @@ class ScanFeed final : public Feed {
   Status UpdateLibraries();
 
   Fingerprint Recorded(uint64_t db, const std::string& key);
-  void Record(uint64_t db, const std::string& key, const KeyState& state, uint64_t digest);
+  void Record(uint64_t db, const std::string& key, const KeyState& state, KeyDigest digest);
   bool SameExpiry(int64_t a_ms, int64_t b_ms) const;
   // Returns false if the key has merely expired, or has changed its encoding or idle times.
-  bool WasWritten(const Fingerprint& old, const KeyState& state, uint64_t digest) const;
+  bool WasWritten(const Fingerprint& old, const KeyState& state, KeyDigest digest) const;
   // Reports a key once, and ignores it from then on.
   Status GiveUp(const DbKey& key, const std::string& why);
   void ReportLate(const DbKey& key);
@@ -189,6 +189,7 @@ class ScanFeed final : public Feed {
   std::string verified_mark_;  // The write mark before the last rescan of Verify.
   uint64_t scan_ = 0;          // The number of the current or last scan.
   uint64_t changes_ = 0;
+  bool verified_ = false;  // Verify has succeeded once.
   bool after_cutover_ = false;
   bool close_ = false;
   int64_t next_round_ns_ = 0;
@@ -290,7 +291,7 @@ Status ScanFeed::CopyKeys(uint64_t db, const Keys& keys, FunctionRef<Status()> b
     if (!state.unreadable.empty()) KIWI_RETURN_IF_ERROR(GiveUp({db, keys[i]}, state.unreadable));
     const std::optional<std::string_view> body = rdb::OpenPayload(state.payload);
     if (!body || copied_[db].contains(keys[i])) continue;
-    Record(db, keys[i], state, ValueDigest(state));
+    Record(db, keys[i], state, DigestOf(state));
     KIWI_RETURN_IF_ERROR(
         context_.target->Add(rdb::FileEntry{.db = db,
                                             .key = keys[i],
@@ -380,6 +381,7 @@ Status ScanFeed::Verify() {
   if (!mark.empty() && mark == verified_mark_) return {};
   KIWI_RETURN_IF_ERROR(Rescan());
   verified_mark_ = mark;
+  verified_ = true;
   return {};
 }
 
@@ -434,11 +436,16 @@ Status ScanFeed::Update(uint64_t db, const Keys& keys) {
     const uint64_t payload_hash = state.payload.empty() ? 0 : Checksum64(state.payload);
     if (payload_hash == old.payload_hash && SameExpiry(state.expires_at_ms, old.expires_at_ms)) {
       if (payload_hash != 0) copied_[db][keys[i]].scan = scan_;
-    } else if (!after_cutover_) {
+      continue;
+    }
+    // The import may have released the expiry times by now. Copying a key would hold its time again, which
+    // is only undone if the copy counts as a change.
+    if (verified_ && !WasWritten(old, state, DigestOf(state))) continue;
+    if (after_cutover_) {
+      ReportLate({db, keys[i]});
+    } else {
       changed.push_back(keys[i]);
       wanted.push_back(std::move(state));
-    } else if (WasWritten(old, state, ValueDigest(state))) {
-      ReportLate({db, keys[i]});
     }
   }
   if (changed.empty()) return {};
@@ -453,8 +460,9 @@ Status ScanFeed::Update(uint64_t db, const Keys& keys) {
 Status ScanFeed::Replace(const DbKey& key, KeyState wanted, const KeyState& in_kiwi) {
   const auto& [db, name] = key;
   const Fingerprint old = Recorded(db, name);
-  const uint64_t digest = ValueDigest(wanted);
-  if (const uint64_t found = ValueDigest(in_kiwi); found != old.digest && found != digest) {
+  const KeyDigest digest = DigestOf(wanted);
+  if (const uint64_t found = DigestOf(in_kiwi).value;
+      found != old.digest.value && found != digest.value) {
     return GiveUp(key, "it has changed on both sides; Kiwi keeps its own, which may be newer");
   }
   if (WasWritten(old, wanted, digest)) ++changes_;
@@ -492,7 +500,8 @@ ScanFeed::Fingerprint ScanFeed::Recorded(uint64_t db, const std::string& key) {
   return found == copied_[db].end() ? Fingerprint() : found->second;
 }
 
-void ScanFeed::Record(uint64_t db, const std::string& key, const KeyState& state, uint64_t digest) {
+void ScanFeed::Record(uint64_t db, const std::string& key, const KeyState& state,
+                      KeyDigest digest) {
   if (state.payload.empty()) {
     copied_[db].erase(key);
   } else {
@@ -506,7 +515,7 @@ bool ScanFeed::SameExpiry(int64_t a_ms, int64_t b_ms) const {
   return std::abs(a_ms - b_ms) <= kExpiryToleranceMs / 2;
 }
 
-bool ScanFeed::WasWritten(const Fingerprint& old, const KeyState& state, uint64_t digest) const {
+bool ScanFeed::WasWritten(const Fingerprint& old, const KeyState& state, KeyDigest digest) const {
   const bool due =
       old.expires_at_ms != 0 && old.expires_at_ms <= clock_->WallMs() + kExpiryToleranceMs;
   if (state.payload.empty() && due) return false;

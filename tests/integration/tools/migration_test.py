@@ -108,8 +108,9 @@ def expect_same_data(copy, source, tolerance_ms=50):
     (copied_values, copied_times), (values, times) = read_everything(copy), read_everything(source)
     assert copied_values.keys() == values.keys()
     assert copied_values == values, first_difference(copied_values, values)
-    assert [place for place in times.keys() & copied_times.keys()
-            if abs(copied_times[place] - times[place]) > tolerance_ms] == []
+    apart = {place: (copied_times[place], times[place]) for place in times.keys() & copied_times.keys()
+             if abs(copied_times[place] - times[place]) > tolerance_ms}
+    assert not apart, str(apart)
 
 
 @pytest.mark.parametrize("forbidden", ["", "-psync", "-psync -dump"], ids=["psync", "scan", "plain-reads"])

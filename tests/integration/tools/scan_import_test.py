@@ -4,7 +4,7 @@ import signal
 import pytest
 
 from testing import redis_diff
-from testing.ctl import RunningImport, ctl, refusal
+from testing.ctl import RunningImport, ctl, refusal, succeeded
 from testing.migration import Counter, managed_url
 from testing.replication import LIBRARY, ReplicatedGenerator, holds_writes, random_commands
 from testing.resp import ok
@@ -86,6 +86,15 @@ def test_writes_without_notifications_are_found_under_the_pause(node, source, tm
         assert running.wait() == 0
     assert node.client().pipeline([("KEYS", "*"), ("SELECT", 2), ("DBSIZE",), ("SELECT", 1), ("GET", "k"),
                                    ("XACK", "x", "g", "1-1")]) == [[b"one"], "OK", 0, "OK", b"2", 1]
+
+
+def test_a_last_rescan_holds_no_expiry_time_again(node, start_node):
+    """Kiwi as the source has no write counter, so each check rescans. Idle times make a stream look changed."""
+    source = start_node()
+    source.client().pipeline([("XADD", "x", "1-1", "f", 1), ("XGROUP", "CREATE", "x", "g", 0), ("EXPIRE", "x", 600),
+                              *(("XGROUP", "CREATECONSUMER", "x", "g", i) for i in range(2000))])
+    succeeded(ctl("import", "--cutover", "--no-watch", managed_url([source], "dump"), node=node))
+    assert 0 < node.command("TTL", "x") <= 600
 
 
 def test_a_source_that_cannot_pause_must_be_quiet(node, source, tmp_path):
