@@ -62,9 +62,7 @@ const Value& Value::operator[](std::string_view name) const {
   return kNone;
 }
 
-std::string_view Value::error_code() const {
-  return error ? std::string_view(text).substr(0, text.find(' ')) : std::string_view();
-}
+std::string_view Value::error_code() const { return error ? ErrorCode(text) : std::string_view(); }
 
 int64_t Value::number() const {
   int64_t value = 0;

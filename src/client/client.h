@@ -41,6 +41,10 @@ struct Value {
   int64_t number() const;  // 0 if the text is not a number
 };
 
+// Returns the first word of an error's text.
+inline std::string_view ErrorCode(std::string_view error) {
+  return error.substr(0, error.find(' '));
+}
 // Returns true for an error that passes by itself: LOADING, TRYAGAIN or BUSY. The command had no effect.
 bool IsTransientError(const Value& reply);
 

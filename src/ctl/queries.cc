@@ -10,10 +10,8 @@
 
 namespace kiwi::ctl {
 
-std::string_view ErrorCode(std::string_view error) { return error.substr(0, error.find(' ')); }
-
 bool IsError(const client::Value& reply, std::initializer_list<std::string_view> codes) {
-  return reply.error && std::ranges::count(codes, ErrorCode(reply.text)) > 0;
+  return std::ranges::count(codes, reply.error_code()) > 0;
 }
 
 Result<client::Value> Queryable::Ask(uint64_t db, const Command& command) {

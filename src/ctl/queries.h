@@ -16,8 +16,7 @@ namespace kiwi::ctl {
 using Command = std::vector<std::string>;
 using Replies = std::vector<client::Value>;
 
-// Returns the first word of an error's text, such as "NOPERM".
-std::string_view ErrorCode(std::string_view error);
+using client::ErrorCode;
 // Returns true if `reply` is an error with one of these codes.
 bool IsError(const client::Value& reply, std::initializer_list<std::string_view> codes);
 

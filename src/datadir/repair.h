@@ -24,7 +24,7 @@ namespace kiwi::datadir {
 inline constexpr char kQuarantineDir[] = "quarantine";
 
 struct Damage {
-  Status error;  // names the damaged file
+  Status error;                 // names the damaged file
   bool in_log = true;           // Otherwise the checkpoint is damaged.
   raft::Membership membership;  // the newest known
 };

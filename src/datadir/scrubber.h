@@ -25,7 +25,7 @@ namespace kiwi::datadir {
 
 struct ScrubOptions {
   uint64_t bytes_per_second = 4 << 20;  // 0 turns the periodic passes off.
-  int64_t interval_ms = 60'000;  // pause before each pass
+  int64_t interval_ms = 60'000;         // pause before each pass
 };
 
 // Reads all blocks of a checkpoint, without decoding their contents. Returns kCorruption if the file

@@ -11,10 +11,7 @@ namespace kiwi::request {
 using runtime::FailureKind;
 using runtime::Priority;
 
-namespace {
-
-
-}  // namespace
+namespace {}  // namespace
 
 Breaker::Breaker(const BreakerSettings& settings) : circuit_(settings.circuit) {
   StoreLimits(settings);

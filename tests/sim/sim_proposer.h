@@ -86,7 +86,7 @@ class SimProposer {
   struct Attempt {
     Stage stage = Stage::kQueued;
     raft::Term term = 0;
-    raft::LogIndex index = 0;  // set for an appended write
+    raft::LogIndex index = 0;             // set for an appended write
     raft::NodeId leader = raft::kNoNode;  // set for a forwarded write, like the next two
     uint64_t sequence = 0;
     bool link_broke = false;

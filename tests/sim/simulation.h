@@ -146,7 +146,7 @@ class Simulation {
     std::vector<WaitingRead> reads;
     std::unique_ptr<SimProposer> proposer;
     std::map<uint32_t, WaitingWrite> writes;  // by written value
-    std::map<NodeId, uint32_t> dialed;  // the current connection to each peer
+    std::map<NodeId, uint32_t> dialed;        // the current connection to each peer
     Time batching_stalled_until = 0;
     Time forwards_held_until = 0;
     Term led_term = 0;
@@ -327,7 +327,7 @@ class Simulation {
   Profile profile_;
   const bool lax_;         // nodes sync votes and terms only; machines crash
   const bool slow_reads_;  // Log reads return kBusy first.
-  const bool empties_;  // Disks are emptied, one at a time; no other membership changes.
+  const bool empties_;     // Disks are emptied, one at a time; no other membership changes.
   const bool damages_;     // Disks lose what was synced.
   const bool donated_;     // node 1 brings committed entries, and the others begin without roles
   NodeId emptied_ = raft::kNoNode;  // and not a voter again yet

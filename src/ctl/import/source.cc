@@ -128,8 +128,7 @@ Result<Replies> SourceServer::AskAll(uint64_t db, const std::vector<Command>& co
   constexpr int kAttempts = 20;  // Before each refusal, a node of Kiwi waits for a leader.
   for (int attempt = 1;; ++attempt) {
     KIWI_ASSIGN_OR_RETURN(Replies replies, AskOnce(db, commands));
-    const auto refused = std::ranges::find_if(
-        replies, [](const Value& reply) { return IsError(reply, {"LOADING", "BUSY"}); });
+    const auto refused = std::ranges::find_if(replies, client::IsTransientError);
     if (refused == replies.end()) return replies;
     if (attempt == kAttempts) {
       return Status(StatusCode::kUnavailable, "the source does not serve: " + refused->text);

@@ -71,7 +71,7 @@ struct Progress {
   LogIndex match = 0;
   LogIndex next;
   ProgressState state = ProgressState::kProbe;
-  bool probe_sent = false;  // kProbe: an append is unanswered
+  bool probe_sent = false;        // kProbe: an append is unanswered
   LogIndex pending_snapshot = 0;  // kSnapshot: index of the snapshot being sent
   LogIndex sent_commit = 0;       // the commit index of the last append sent
   // The follower needs a snapshot that covers this index. 0: entries are enough.

@@ -94,7 +94,7 @@ struct Membership {
   uint64_t cluster_id = 0;
   uint32_t shard = 1;
   uint64_t generation = 0;
-  NodeId last_id = kNoNode;  // highest id ever used; ids are never reused
+  NodeId last_id = kNoNode;     // highest id ever used; ids are never reused
   std::vector<Member> members;  // records of the nodes above, as far as known
 
   const Member* Find(NodeId id) const;

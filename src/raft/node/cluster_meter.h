@@ -25,9 +25,9 @@ struct ClusterStats {
   std::array<uint64_t, kMessageTypes> sent{};  // indexed by MessageType
   std::array<uint64_t, kMessageTypes> received{};
   metrics::HistogramSum leaderless;  // periods without contact to a leader
-  metrics::HistogramSum sync;  // synced log writes
-  metrics::HistogramSum commit;  // sampled entries, from creation to commit
-  metrics::HistogramSum apply;  // applying an entry that has data
+  metrics::HistogramSum sync;        // synced log writes
+  metrics::HistogramSum commit;      // sampled entries, from creation to commit
+  metrics::HistogramSum apply;       // applying an entry that has data
   // Per follower: time from the creation of an entry to its acknowledgement.
   std::map<NodeId, metrics::HistogramSum> replication;
 };
@@ -55,7 +55,7 @@ class ClusterMeter {
     int64_t created_ns = 0;
   };
   struct PeerTimes {
-    int64_t led_ns = 0;  // when it last sent a message as leader
+    int64_t led_ns = 0;       // when it last sent a message as leader
     int64_t answered_ns = 0;  // when it last responded to this leader
     std::deque<TimedEntry> unacknowledged;
     metrics::HistogramCell<metrics::CoarseBuckets> replication;

@@ -33,7 +33,7 @@ inline constexpr uint8_t kTracedEnvelope = 2;
 
 // The time at which an entry's commands run (entry_clock.h).
 struct EntryTime {
-  int64_t now_ms = 0;  // replicated clock
+  int64_t now_ms = 0;          // replicated clock
   int64_t unix_offset_ms = 0;  // Unix time minus now_ms
 
   friend bool operator==(const EntryTime&, const EntryTime&) = default;
@@ -49,8 +49,8 @@ struct Envelope {
   // The cluster's level when the entry was built. Commands of a higher level have no effect, so
   // that nodes of different versions reach the same state.
   uint64_t feature_level = kBaseFeatureLevel;
-  EntryTime time;  // when the leader built the entry
-  uint64_t seed = 0;  // for all random choices during apply
+  EntryTime time;                       // when the leader built the entry
+  uint64_t seed = 0;                    // for all random choices during apply
   std::vector<EntryTrace> traces = {};  // ids point into the entry
 };
 

@@ -91,7 +91,7 @@ struct PoisonReport {
 
 struct PoisonVerdict {
   std::vector<NodeId> ahead;  // Voters that have got further. One of them should lead.
-  std::string obstacle;  // Why only an operator may void the record; empty if the leader may.
+  std::string obstacle;       // Why only an operator may void the record; empty if the leader may.
 };
 
 // Judges the hold of node `self`, whose own report must be among `reports`. Only a leader that has

@@ -28,7 +28,7 @@ static_assert(kRecordBytesMax + (size_t{64} << 20) <= kProposalBytesMax);
 // Each error but kUnknown proves that the proposal never takes effect. The numbers are sent between nodes.
 enum class ProposalError : uint8_t {
   kNotLeader,  // No leader has taken the proposal.
-  kStorage,  // The log cannot be written: a disk is full or failing.
+  kStorage,    // The log cannot be written: a disk is full or failing.
   kShutdown,   // The server is shutting down.
   kUnknown,    // The proposal may have taken effect, or may still do so.
   // The leader cannot decode the forwarded records.
@@ -41,8 +41,8 @@ enum class ProposalError : uint8_t {
 // When a proposal reached each step, in Ticks (base/clock.h); 0 if this node has not seen the step.
 // A follower knows only `proposed`, the time at which it forwarded the proposal.
 struct LogTimes {
-  uint64_t proposed = 0;  // The entry was built.
-  uint64_t synced = 0;  // The entry was synced locally; 0 if it committed first.
+  uint64_t proposed = 0;   // The entry was built.
+  uint64_t synced = 0;     // The entry was synced locally; 0 if it committed first.
   uint64_t committed = 0;  // This node learned of the commit.
 };
 
@@ -105,7 +105,7 @@ class ProposalQueue {
   enum class Bulk : uint8_t { kLeave, kTake };
   // How Take treated throttled proposals: those less urgent than some proposal of the last second.
   struct Taken {
-    size_t lower_bytes = 0;  // bytes taken
+    size_t lower_bytes = 0;    // bytes taken
     bool lower_waits = false;  // Some were left because of `lower_max`.
   };
   // Takes proposals until their records reach `max_bytes`, and at least one if there is any.
@@ -138,7 +138,7 @@ class ProposalQueue {
   runtime::SmoothWeights<runtime::kPriorityCount> turns_ KIWI_GUARDED_BY(mu_);
   // The priority that starts the next entry, because its turn came when the last entry was full.
   size_t owed_ KIWI_GUARDED_BY(mu_) = runtime::kPriorityCount;
-  size_t size_ KIWI_GUARDED_BY(mu_) = 0;  // excludes bulk_
+  size_t size_ KIWI_GUARDED_BY(mu_) = 0;    // excludes bulk_
   size_t remote_ KIWI_GUARDED_BY(mu_) = 0;  // proposals of other nodes
   bool closed_ KIWI_GUARDED_BY(mu_) = false;
   // The highest priority that clients have used in the last second, and its last use in Ticks.

@@ -40,7 +40,7 @@ class ProposalTracker {
  public:
   // Proposals that are no longer tracked although they were not seen to commit, oldest first.
   struct Outcomes {
-    std::vector<Proposal*> lost;  // can never commit
+    std::vector<Proposal*> lost;     // can never commit
     std::vector<Proposal*> unknown;  // may have committed, or may still commit
   };
 

@@ -28,7 +28,7 @@ class EntrySealer {
 
   const storage::Keyring& keys_;
   std::unique_ptr<storage::Sealer> sealer_;  // null while the current key is "none"
-  uint64_t sealed_bytes_ = 0;  // under the current data key
+  uint64_t sealed_bytes_ = 0;                // under the current data key
 };
 
 // Not thread-safe. Caches the last data key, so use one object for a run of entries.

@@ -122,7 +122,7 @@ struct TransportOptions {
   int64_t call_idle_ms = 30'000;  // The caller closes a connection that is unused for this long.
   int64_t spin_us = 0;            // LoopOptions::spin_us
 
-  const tls::Store* tls = nullptr;  // Must outlive the transport; null turns TLS off.
+  const tls::Store* tls = nullptr;      // Must outlive the transport; null turns TLS off.
   fault::LinkFaults* faults = nullptr;  // not owned; null: none
 };
 

@@ -39,9 +39,9 @@ struct SharedCopy {
 
 struct GenerationStart {
   ShardId id = kNoShard;
-  Directory directory;  // gives the shard its slots
+  Directory directory;             // gives the shard its slots
   std::vector<Migration> dropped;  // Exports whose target has deleted its copy.
-  SharedCopy users;  // Not encoded; a separate command installs them.
+  SharedCopy users;                // Not encoded; a separate command installs them.
 
   bool Valid() const { return id != kNoShard && directory.Find(kFirstShard) != nullptr; }
   static auto Fields(auto& s) { return std::tie(s.id, s.directory, s.dropped); }

@@ -40,7 +40,7 @@ enum class StepKind : uint8_t {
   kCommit = 4,
   kAbort = 5,
   kFinish = 6,   // The target has learned the outcome.
-  kCancel = 7,  // Aborts all undecided migrations.
+  kCancel = 7,   // Aborts all undecided migrations.
   kInquire = 8,  // A ready target asks for the outcome, in case either side has lost log.
   // These steps go into the target's log.
   kBegin = 16,

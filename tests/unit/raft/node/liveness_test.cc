@@ -204,7 +204,7 @@ TEST_P(ApplyingTest, InlineApplyStopsAfterItsTimeLimit) {
   const MayBlock may_block = GetParam();
   const std::thread::id self = std::this_thread::get_id();
   bool counts = false;  // used only by the applier
-  int in_a_row = 0;  // used only by the applier
+  int in_a_row = 0;     // used only by the applier
   machine_.before_apply = [&] {
     if (!counts || std::this_thread::get_id() != self || ++in_a_row == kMost) return;
     std::this_thread::sleep_for(std::chrono::milliseconds(15));  // a slow apply
