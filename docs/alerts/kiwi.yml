@@ -4,6 +4,40 @@
 groups:
   - name: kiwi
     rules:
+      # Targets that leave service discovery, as pods without an address do, take their series with them, even `up`.
+      # The other rules then stay silent.
+      - alert: KiwiClusterVanished
+        expr: group by (job) (last_over_time(up{job=~"kiwi.*"}[1d])) unless on (job) up{job=~"kiwi.*"}
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "All nodes of {{ $labels.job }} have vanished from service discovery"
+          description: "The cluster is probably down. If you have removed it on purpose, silence this alert for a day."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwiclustervanished'
+
+      # This rule takes over when the previous one has forgotten the last job, or has never seen one.
+      - alert: KiwiNotMonitored
+        expr: absent_over_time(up{job=~"kiwi.*"}[1d])
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus has no targets in a job whose name begins with kiwi"
+          description: "No other alert can fire. The nodes are gone, or the scrape configuration is wrong."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinotmonitored'
+
+      # The other members still know a node that has vanished. KiwiNodeCannotServe reports targets that are down.
+      - alert: KiwiMemberVanished
+        expr: >
+          max by (job, peer) (kiwi_raft_link_up) == 0
+          unless on (job, peer) label_replace(kiwi_raft_term, "peer", "$1", "node", "(.+)")
+          unless on (job) up == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.peer }} of {{ $labels.job }} is down, and missing from service discovery"
+          description: "The cluster tolerates one failure less. Look for a pod that cannot be scheduled."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwimembervanished'
+
       - alert: KiwiNoLeader
         expr: max by (job) (kiwi_raft_leader{job=~"kiwi.*"} or up{job=~"kiwi.*"} == 0) == 0
         for: 15s

@@ -33,6 +33,7 @@ tests:
   - name: No node knows a leader
     interval: 15s
     input_series:
+      - &monitored {series: 'up{job="kiwi-idle", instance="z"}', values: '1x10000'}  # against KiwiNotMonitored
       - {series: 'kiwi_raft_leader{job="kiwi", instance="a", node="1"}', values: '3x4 0x10'}
       - {series: 'kiwi_raft_leader{job="kiwi", instance="b", node="2"}', values: '3x4 0x10'}
       - {series: 'kiwi_raft_leader{job="kiwi-other", instance="c", node="1"}', values: '1x14'}
@@ -48,6 +49,7 @@ tests:
   - name: Two leaders in two generations, in a copy under another job, and in a second cluster
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_raft_generation{job="kiwi", instance="a", cluster_id="7", shard="1"}', values: '2x14'}
       - {series: 'kiwi_raft_role{job="kiwi", instance="a", role="leader"}', values: '1x14'}
       - {series: 'kiwi_raft_generation{job="kiwi", instance="b", cluster_id="7", shard="1"}', values: '1x14'}
@@ -72,6 +74,7 @@ tests:
   - name: A failover between two scrapes, and the leaders of two shards in one job, are no two leaders
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_raft_generation{job="kiwi", instance="a", cluster_id="7", shard="1"}', values: '1x14'}
       - {series: 'kiwi_raft_role{job="kiwi", instance="a", role="leader"}', values: '1x5 0x9'}
       - {series: 'kiwi_raft_generation{job="kiwi", instance="b", cluster_id="7", shard="1"}', values: '1x14'}
@@ -84,6 +87,7 @@ tests:
   - name: One node stays out of service, another only briefly; all nodes of a shard wait; a spare is blank
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_node_state{job="kiwi", instance="a", state="serving"}', values: '1x4 0x12'}
       - {series: 'kiwi_node_state{job="kiwi", instance="a", state="blank"}', values: '0x4 1x4 0x7'}
       - {series: 'kiwi_node_state{job="kiwi", instance="a", state="barred"}', values: '0x9 1x7'}
@@ -145,6 +149,7 @@ tests:
   - name: Two running nodes cannot reach each other; node 3 is down, which is no partition
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_raft_term{job="kiwi", instance="a", node="1"}', values: '7x14'}
       - {series: 'kiwi_raft_term{job="kiwi", instance="b", node="2"}', values: '7x14'}
       - {series: 'kiwi_raft_link_up{job="kiwi", instance="a", node="1", peer="2"}', values: '1x4 0x10'}
@@ -161,6 +166,7 @@ tests:
   - name: A node is stuck, and then its cluster voids a record
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_raft_stuck{job="kiwi", instance="a", node="1"}', values: '0x24 1x4 0x10'}
       - {series: 'kiwi_raft_voided_records{job="kiwi", instance="a", node="1"}', values: '2x29 3x10'}
     promql_expr_test:
@@ -175,6 +181,7 @@ tests:
   - name: The data of one node diverge
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_raft_divergence{job="kiwi", instance="a", node="1"}', values: '0x4 1x10'}
       - {series: 'kiwi_raft_divergence{job="kiwi", instance="b", node="2"}', values: '0x14'}
     promql_expr_test:
@@ -186,6 +193,7 @@ tests:
   - name: Elections follow each other
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_raft_elections_total{job="kiwi", instance="a", node="1"}', values: '1x4 1+1x10'}
       - {series: 'kiwi_raft_elections_total{job="kiwi", instance="b", node="2"}', values: '0x4 0+1x10'}
     promql_expr_test:
@@ -197,6 +205,7 @@ tests:
   - name: A follower lags
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_raft_peer_lag_seconds{job="kiwi", instance="a", node="1", peer="2"}', values: '0x4 0+15x10'}
     promql_expr_test:
       - *nothing_yet
@@ -207,6 +216,7 @@ tests:
   - name: A disk fills up
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_disk_free_bytes{job="kiwi", instance="a", folder="log"}', values: '20x4 9x10'}
       - {series: 'kiwi_disk_size_bytes{job="kiwi", instance="a", folder="log"}', values: '100x14'}
     promql_expr_test:
@@ -218,6 +228,7 @@ tests:
   - name: One disk is slow, another one hangs
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_raft_log_sync_seconds_sum{job="kiwi", instance="a", node="1"}', values: '0+0.1x4 1+10x10'}
       - {series: 'kiwi_raft_log_sync_seconds_count{job="kiwi", instance="a", node="1"}', values: '0+40x14'}
       - {series: 'kiwi_raft_log_sync_age_seconds{job="kiwi", instance="b", node="2"}', values: '0x4 2+15x10'}
@@ -232,6 +243,7 @@ tests:
   - name: Writes wait and nothing is committed; an idle node is no stall
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_raft_log_last_index{job="kiwi", instance="a", node="1"}', values: '0+10x4 45x10'}
       - {series: 'kiwi_raft_commit_index{job="kiwi", instance="a", node="1"}', values: '0+10x4 40x10'}
       - {series: 'kiwi_raft_log_last_index{job="kiwi", instance="b", node="2"}', values: '0+10x4 40x10'}
@@ -245,6 +257,7 @@ tests:
   - name: A circuit breaker opens, also between two scrapes
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_breaker_state{job="kiwi", instance="a", priority="low"}', values: '0x4 1x10'}
       - {series: 'kiwi_breaker_state{job="kiwi", instance="a", priority="normal"}', values: '0x14'}
       - {series: 'kiwi_breaker_opened_total{job="kiwi", instance="a", priority="normal"}', values: '0x4 1x10'}
@@ -259,6 +272,7 @@ tests:
   - name: One certificate nears its expiry, and a renewed one cannot be loaded
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_tls_certificate_expiry_time_seconds{job="kiwi", instance="a", certificate="server"}', values: '1209900x40'}
       - {series: 'kiwi_tls_certificate_expiry_time_seconds{job="kiwi", instance="b", certificate="server"}', values: '9000000x40'}
       - {series: 'kiwi_tls_reload_failed{job="kiwi", instance="b"}', values: '0x4 1x36'}
@@ -273,6 +287,7 @@ tests:
   - name: One node's users are loaded at once, and another's are not
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_acl_unapplied_users{job="kiwi", instance="a"}', values: '0x24 1x4 0x12'}
       - {series: 'kiwi_acl_unapplied_users{job="kiwi", instance="b"}', values: '0x4 2x36'}
     promql_expr_test:
@@ -285,6 +300,7 @@ tests:
   - name: One key source fails for a moment, and another for good
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_encryption_key_source_failed{job="kiwi", instance="a"}', values: '0x24 1x4 0x12'}
       - {series: 'kiwi_encryption_key_source_failed{job="kiwi", instance="b"}', values: '0x4 1x36'}
     promql_expr_test:
@@ -297,6 +313,7 @@ tests:
   - name: One node heals its damage, and another cannot
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_raft_damage_found_total{job="kiwi", instance="a", node="1"}', values: '0x4 1x300'}
       - {series: 'kiwi_raft_repairing{job="kiwi", instance="a", node="1"}', values: '0x4 1 0x300'}
       - {series: 'kiwi_raft_repairing{job="kiwi", instance="b", node="2"}', values: '0x4 1x30 0x270'}
@@ -312,6 +329,7 @@ tests:
   - name: A store and its machine fill up; a cache is always full, and an old -OOM does not count
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_memory_bytes{job="kiwi", instance="a", kind="keyspace"}', values: '50x4 95x20'}
       - {series: 'kiwi_maxmemory_bytes{job="kiwi", instance="a", eviction="no"}', values: '100x24'}
       - {series: 'kiwi_memory_bytes{job="kiwi", instance="a", kind="resident"}', values: '80x4 180x20'}
@@ -336,6 +354,7 @@ tests:
     interval: 15s
     external_labels: {kiwi_docs: 'https://wiki.example/kiwi'}
     input_series:
+      - *monitored
       - {series: 'kiwi_last_backup_timestamp_seconds{job="kiwi-old", instance="a"}', values: '-93300x60'}
       - {series: 'kiwi_last_backup_timestamp_seconds{job="kiwi-never", instance="b"}', values: '0x60'}
       - {series: 'kiwi_start_time_seconds{job="kiwi-never", instance="b"}', values: '-93600x60'}
@@ -360,6 +379,7 @@ tests:
   - name: A checkpoint, an audit log and an archiver fail; another archiver keeps up with many writes
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_raft_checkpoint_ok{job="kiwi", instance="a", node="1"}', values: '1x4 0x50'}
       - {series: 'kiwi_audit_lost_lines_total{job="kiwi", instance="a", reason="overflow"}', values: '0x54'}
       - {series: 'kiwi_audit_write_errors_total{job="kiwi", instance="a"}', values: '0x4 1+1x50'}
@@ -380,6 +400,7 @@ tests:
   - name: Shard 3 is cut off, and sees the others as failed
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_shard_info{job="kiwi-1", instance="a", sharded_cluster="7", shard="1"}', values: '1x14'}
       - {series: 'kiwi_shard_info{job="kiwi-2", instance="b", sharded_cluster="7", shard="2"}', values: '1x14'}
       - {series: 'kiwi_shard_info{job="kiwi-3", instance="c", sharded_cluster="7", shard="3"}', values: '1x14'}
@@ -401,6 +422,7 @@ tests:
   - name: A migration stays committed, those of another shard fail, and a third shard copies for long
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_shard_migrations_running{job="kiwi-1", instance="a", sharded_cluster="7", shard="1", phase="committed"}', values: '0x4 1x36'}
       - {series: 'kiwi_shard_migrations_running{job="kiwi-3", instance="c", sharded_cluster="7", shard="3", phase="copying"}', values: '1x40'}
       - {series: 'kiwi_shard_migrations_total{job="kiwi-2", instance="b", sharded_cluster="7", shard="2", result="aborted"}', values: '0x8 1x8 2x8 3x14'}
@@ -417,6 +439,7 @@ tests:
   - name: Users change all the time; one shard follows, one does not, and one belongs to another cluster
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_shard_shared_version{job="kiwi-1", instance="a", sharded_cluster="7", shard="1"}', values: '5+1x20'}
       - {series: 'kiwi_shard_shared_version{job="kiwi-2", instance="b", sharded_cluster="7", shard="2"}', values: '4+1x20'}
       - {series: 'kiwi_shard_shared_version{job="kiwi-3", instance="c", sharded_cluster="7", shard="3"}', values: '5x20'}
@@ -431,6 +454,7 @@ tests:
   - name: One job scrapes two shards
     interval: 15s
     input_series:
+      - *monitored
       - {series: 'kiwi_shard_info{job="kiwi", instance="a", sharded_cluster="7", shard="1"}', values: '1x30'}
       - {series: 'kiwi_shard_info{job="kiwi", instance="b", sharded_cluster="7", shard="2"}', values: '1x30'}
       - {series: 'kiwi_shard_info{job="kiwi-3", instance="c", sharded_cluster="7", shard="3"}', values: '1x30'}
@@ -441,3 +465,50 @@ tests:
         eval_time: 6m
         exp_samples:
           - {labels: '{alertname="KiwiShardsInOneJob", job="kiwi"}', value: 1}
+
+  - name: One cluster vanishes beside another, and one is away for a moment
+    interval: 15s
+    input_series:
+      - {series: 'up{job="kiwi", instance="a"}', values: '1x4 stale'}
+      - {series: 'up{job="kiwi", instance="b"}', values: '1x4 stale'}
+      - {series: 'up{job="kiwi-moved", instance="c"}', values: '1x4 stale'}
+      - {series: 'up{job="kiwi-moved", instance="d"}', values: '_x7 1x300'}
+      - {series: 'up{job="other", instance="e"}', values: '1x4 stale'}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 2m}
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 2m30s
+        exp_samples: &vanished
+          - {labels: '{alertname="KiwiClusterVanished", job="kiwi"}', value: 1}
+      - {expr: 'count by (alertname, job) (ALERTS{alertstate="firing"})', eval_time: 1h, exp_samples: *vanished}
+
+  - name: Prometheus has never seen a node
+    interval: 15s
+    input_series:
+      - {series: 'up{job="redis", instance="a"}', values: '1x40'}
+    promql_expr_test:
+      - *nothing_yet
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="KiwiNotMonitored"}', value: 1}
+
+  - name: One member vanishes, and in another cluster one is only down
+    interval: 15s
+    input_series:
+      - {series: 'up{job="kiwi", instance="a"}', values: '1x20'}
+      - {series: 'up{job="kiwi", instance="c"}', values: '1x4 stale'}
+      - {series: 'kiwi_raft_term{job="kiwi", instance="c", node="3"}', values: '1x4 stale'}
+      - {series: 'kiwi_raft_link_up{job="kiwi", instance="a", node="1", peer="2"}', values: '1x20'}
+      - {series: 'kiwi_raft_link_up{job="kiwi", instance="a", node="1", peer="3"}', values: '1x4 0x15'}
+      - {series: 'up{job="kiwi-2", instance="e"}', values: '1x20'}
+      - {series: 'kiwi_raft_leader{job="kiwi-2", instance="e", node="1"}', values: '1x20'}
+      - {series: 'up{job="kiwi-2", instance="f"}', values: '1x4 0x15'}
+      - {series: 'kiwi_raft_link_up{job="kiwi-2", instance="e", node="1", peer="3"}', values: '1x4 0x15'}
+    promql_expr_test:
+      - *nothing_yet
+      - expr: count by (alertname, job, peer) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="KiwiMemberVanished", job="kiwi", peer="3"}', value: 1}
+          - {labels: '{alertname="KiwiNodeCannotServe", job="kiwi-2"}', value: 1}

@@ -139,6 +139,24 @@ def test_the_service_serves_rotates_upgrades_and_leaves_its_data(system):
     assert system.cli("GET", "greeting") == "hello"
 
 
+def test_the_archiver_runs_as_a_service_and_undoes_a_flush(system):
+    assert system.sh("systemd-analyze verify --man=no kiwi-archive.service") == ""
+    assert system.sh("systemctl is-enabled kiwi-archive", check=False) == "disabled"
+    system.start()
+    assert system.cli("SET", "greeting", "hello") == "OK"
+    system.sh("""echo 'KIWI_ARCHIVE_ARGS="--poll-ms 100"' >/etc/kiwi/ctl.env; systemctl start kiwi-archive""")
+    wait_until("a backup is stored", lambda: "stored a backup" in system.sh("journalctl -u kiwi-archive"), SECONDS, 0.5)
+    assert system.cli("FLUSHALL") == "OK"
+    found = wait_until("the flush is archived", lambda: re.search(
+        r"^\d+:\d+", system.sh("kiwi-ctl log /var/lib/kiwi-archive --match flushall", check=False), re.M), SECONDS, 0.5)
+    system.sh(f"kiwi-ctl recover --from /var/lib/kiwi-archive --until-index {found[0]} --yes")
+    assert system.cli("GET", "greeting") == "hello"
+
+    system.sh("apt-get purge -y kiwi")
+    assert system.sh("systemctl is-active kiwi-archive", check=False) == "inactive"
+    assert any((system.root / "var/lib/kiwi-archive").iterdir())
+
+
 def test_the_sandbox_allows_tls_key_commands_sockets_and_recovery(system):
     certificate = certificates.node()
     for file in (certificate.cert, certificate.key, certificate.ca):

@@ -13,6 +13,7 @@ PORT = 443
 HOST = "kubernetes.default.svc"  # Pods reach the API server by this name.
 TOKEN = "administrator"
 CONTROLLERS = ("statefulset-controller", "job-controller", "disruption-controller",
+               "deployment-controller", "replicaset-controller",
                "persistentvolumeclaim-protection-controller", "garbage-collector-controller")
 
 

@@ -17,7 +17,7 @@ from control_plane import ApiError, ControlPlane
 from kubelet import DOMAIN, Kubelet, create_network
 from manifests import CHART
 from testing import certificates
-from testing.ctl import succeeded
+from testing.ctl import ctl, succeeded
 from testing.resp import Client, as_dict
 from testing.server import Supervisor
 from testing.wait import join_all, wait_until
@@ -29,6 +29,7 @@ SECRETS = {"password": "p4ss", "raft-secret": "r" * 64, "metrics-token": "t0ken"
 EVERYTHING = ("users.existingSecret=users,"
               "tls.existingSecret=tls,tls.authClients=true,encryption.existingSecret=keys,backup.enabled=true,"
               "serviceMonitor.enabled=true,networkPolicy.enabled=true")
+ARCHIVE = "archive.enabled=true,archive.args={--poll-ms=100}"
 SERVICE_MONITORS = {
     "metadata": {"name": "servicemonitors.monitoring.coreos.com"},
     "spec": {"group": "monitoring.coreos.com", "scope": "Namespaced",
@@ -169,9 +170,20 @@ def test_the_manifests_belong_to_this_chart():
 
 @soak
 def test_the_chart_passes_lint_and_renders_the_manifests():
-    for values in ("replicas=3", "replicas=1", EVERYTHING, f"shards=3,{EVERYTHING}"):
+    for values in ("replicas=3", "replicas=1", EVERYTHING, f"shards=3,{EVERYTHING},{ARCHIVE}"):
         subprocess.run([manifests.TOOLS / "helm", "lint", "--strict", CHART, "--set", values], check=True)
     assert manifests.FILE.read_text() == manifests.render(), "run `make manifests`"
+
+
+@soak
+@pytest.mark.parametrize("values, expected", [
+    ("replicas=3", ["1190mb"]), ("resources.limits.memory=21.5Gi", ["16550mb"]),
+    ("resources.limits.memory=4G", ["2549mb"]), ("resources.limits.memory=4000000000", ["2549mb"]),
+    ("resources.limits.memory=256Mi", ["64mb"]), ("resources.limits=null", []),
+    ("config.maxmemory=1gb", ["1gb"]), ("config.maxmemory=0", ["0"])])
+def test_maxmemory_follows_the_memory_limit_unless_it_is_set(values, expected):
+    text = subprocess.check_output([manifests.TOOLS / "helm", "template", CHART, "--set", values], text=True)
+    assert re.findall(r"^ +maxmemory (.*)", text, re.M) == expected
 
 
 @soak
@@ -328,6 +340,38 @@ def test_one_value_recovers_from_the_loss_of_a_majority(plane, tmp_path):
         print("losing one more volume")
         release.lose("kiwi-2")
         assert release.ask(release.settle(3)["kiwi-2"], "EXISTS", *load.acknowledged) == len(load.acknowledged)
+
+
+@soak
+def test_the_archive_undoes_a_flush(plane, tmp_path):
+    api = plane.namespace("archive")
+    tls = install_everything(api, ARCHIVE)
+    with kubelet_of(api, tmp_path) as kubelet:
+        release = Release(kubelet, tls)
+        pod = release.settle(3)["kiwi-0"]
+        assert release.ask(pod, "CONFIG", "GET", "maxmemory") == [b"maxmemory", b"%d" % (1190 << 20)]
+        (archiver,) = (found for found in api.list("Pod") if found["metadata"]["name"].startswith("kiwi-archive"))
+        assert not any("emptyDir" in volume for volume in archiver["spec"]["volumes"]), "it would stop kubectl drain"
+        wait_until("a backup is stored", lambda: "stored a backup" in kubelet.log_of(archiver["metadata"]["name"]))
+        assert release.ask(pod, "SET", "key", 1) == release.ask(pod, "FLUSHALL") == "OK"
+
+        (tmp_path / "keys").write_bytes(base64.b64decode(api.get("Secret", "keys")["data"]["keys"]))
+        search = ("log", release.volume("kiwi-archive") / "shard-1", "--key-file", tmp_path / "keys", "--match=flushall")
+        position = wait_until("the flush is archived", lambda: ctl(*search).stdout.split(), SECONDS, 0.5)[0]
+        release.upgrade(f"recover.generation=1,recover.from=archive,recover.args={{--until-index={position}}}")
+        assert release.ask(release.settle(3)["kiwi-0"], "GET", "key") == b"1"
+
+
+@soak
+def test_a_pod_that_is_not_ready_may_be_evicted(plane):
+    api = plane.namespace("drain")
+    succeeded(helm_set(api, "replicas=3"))
+    pod = wait_until("a pod exists", lambda: api.get("Pod", "kiwi-0"), SECONDS, 0.5)
+    # Kubernetes evicts a pending pod whatever its budget says.
+    api.request("PATCH", "Pod", "/kiwi-0/status", {"status": {"phase": "Running"}})
+    api.request("POST", "Pod", "/kiwi-0/eviction",
+                {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "kiwi-0"}})
+    assert (api.get("Pod", "kiwi-0") or {}).get("metadata", {}).get("uid") != pod["metadata"]["uid"]
 
 
 @soak

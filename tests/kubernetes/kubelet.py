@@ -63,7 +63,7 @@ class Pod(threading.Thread):
                 return
         self._api.request("POST", "Pod", f"/{self.name}/binding",
                           {"metadata": {"name": self.name}, "target": {"name": MACHINE}})
-        if self._spec["restartPolicy"] == "Never":
+        if not self.host:
             self._run_once(*self._spec["containers"])
         else:
             self._serve(*self._spec["containers"])
@@ -71,14 +71,18 @@ class Pod(threading.Thread):
             self._api.request("DELETE", "Pod", f"/{self.name}?gracePeriodSeconds=0")
 
     def _run_once(self, container):
+        """Runs a job or the archiver, which have no probes."""
         # As in a container, the end of the first process ends all others.
         process = self._start(container, wrapper=["unshare", "--pid", "--kill-child"])
+        self.ready = True
+        self._report("Running")
         while process.poll() is None:
             if self.deleted.wait(0.2):
                 if first := child_of(process.pid):
                     os.kill(first, signal.SIGKILL)
                 process.kill()
                 process.wait()
+        self.ready = False
         self._report("Succeeded" if process.returncode == 0 else "Failed")
 
     def _account_folder(self):

@@ -13,7 +13,7 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Further options of the server, by their full names, such as {maxmemory: 3gb, raft.fsync: always}.
+# Further options of the server, by their full names, such as {maxmemory-policy: allkeys-lru, timeout: 300}.
 config: {}
 # Further arguments of the server.
 extraArgs: []
@@ -65,10 +65,13 @@ tolerations: []
 priorityClassName: ""
 podAnnotations: {}
 
+# The memory limit sets maxmemory, unless config.maxmemory does: 2Gi holds 1190 MB of data. Kubernetes requests as much
+# memory as the limit.
 resources:
   requests:
     cpu: 500m
-    memory: 1Gi
+  limits:
+    memory: 2Gi
 
 serviceMonitor:
   enabled: false
@@ -87,16 +90,27 @@ backup:
   existingClaim: ""
   resources: {}
 
+# Runs `kiwi-ctl archive`, which keeps backups and all later writes, so that any moment can be restored.
+archive:
+  enabled: false
+  # Further arguments, such as --retain=14d.
+  args: []
+  size: 100Gi
+  storageClass: ""
+  # Empty: the chart creates a claim, and keeps it when the release is uninstalled.
+  existingClaim: ""
+  resources: {}
+
 # Runs `kiwi-ctl recover` once, which may lose writes. The values may stay afterwards.
 recover:
   # The generation to end, as `kiwi-ctl recover` or RAFT.STATUS shows it. 0: no recovery.
   generation: 0
   # The shard's number in `kiwi-ctl status`. 0: the whole cluster.
   shard: 0
-  # survivors, backup or empty.
+  # survivors, backup, archive or empty.
   from: survivors
-  # A file or folder in the claim of the backups. Empty: the newest backup.
+  # A file or folder in the claim of the backups or the archive. Empty: the newest backup, or the archives of all shards.
   backup: ""
-  # Further arguments, such as --from-node=2.
+  # Further arguments, such as --from-node=2 or --until-index=5120:0.
   args: []
   resources: {}

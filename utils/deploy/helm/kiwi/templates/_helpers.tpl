@@ -88,6 +88,39 @@ resources:
     storage: {{ .size }}
 {{- end }}
 
+{{/* Renders the claim of the backups or of the archive, unless the values name one. The argument is (list root name). */}}
+{{- define "kiwi.keptClaim" -}}
+{{- $root := first . }}
+{{- $values := get $root.Values (last .) }}
+{{- if not $values.existingClaim }}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ include "kiwi.name" $root }}-{{ last . }}
+  namespace: {{ $root.Release.Namespace }}
+  labels:
+    {{- include "kiwi.labels" $root | nindent 4 }}
+  annotations:
+    helm.sh/resource-policy: keep
+spec:
+  {{- include "kiwi.claimSpec" $values | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/* Prints the maxmemory that fits the memory limit, or nothing without a limit or with config.maxmemory. A node needs
+1.3 * maxmemory + 500 MB (docs/guides/tune.md). That leaves little or nothing of a small limit, which gets a quarter. */}}
+{{- define "kiwi.derivedMaxmemory" -}}
+{{- $limit := get (.Values.resources.limits | default dict) "memory" }}
+{{- if and $limit (not (hasKey .Values.config "maxmemory")) }}
+{{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 0x400 "Mi" 0x100000 "Gi" 0x40000000 "Ti" 0x10000000000 }}
+{{- $unit := regexFind "(k|[KMGT]i|[MGT])$" (toString $limit) }}
+{{- $megabytes := divf (mulf (trimSuffix $unit (toString $limit)) (get $units $unit)) 0x100000 }}
+{{- if lt $megabytes 4.0 }}{{ fail (printf "cannot derive maxmemory from the memory limit %v: write it like 4Gi" $limit) }}{{ end }}
+{{- maxf (divf (subf $megabytes 500) 1.3) (divf $megabytes 4) | int64 }}mb
+{{- end }}
+{{- end }}
+
 {{/* The file must not depend on the number of nodes or shards, or scaling would restart the pods. */}}
 {{- define "kiwi.conf" -}}
 {{- $any := ternary "::" "0.0.0.0" .Values.ipv6 -}}
@@ -125,6 +158,9 @@ aclfile /etc/kiwi/users/users.acl
 {{- end }}
 {{- if .Values.encryption.existingSecret }}
 storage.encryption-key-file /etc/kiwi/encryption/keys
+{{- end }}
+{{- with include "kiwi.derivedMaxmemory" . }}
+maxmemory {{ . }}
 {{- end }}
 {{- range $name, $value := .Values.config }}
 {{- if kindIs "bool" $value }}

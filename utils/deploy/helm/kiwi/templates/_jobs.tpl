@@ -1,6 +1,10 @@
-{{/* This is the kiwi-ctl command line that reaches the release. */}}
+{{/* The kiwi-ctl command line that reaches the release. */}}
 {{- define "kiwi.ctl" -}}
-kiwi-ctl --node={{ include "kiwi.clientHost" . }}:6379 --password-file=/etc/kiwi/secrets/password
+kiwi-ctl --node={{ include "kiwi.clientHost" . }}:6379 {{ include "kiwi.loginFlags" . }}
+{{- end }}
+
+{{- define "kiwi.loginFlags" -}}
+--password-file=/etc/kiwi/secrets/password
 {{- if .Values.tls.existingSecret }} --tls --cacert=/etc/kiwi/tls/ca.crt
 {{- if or .Values.tls.authClients .AsNode }} --cert=/etc/kiwi/tls/tls.crt --key=/etc/kiwi/tls/tls.key{{ end }}
 {{- end }}
@@ -12,13 +16,14 @@ kiwi-ctl --node={{ include "kiwi.clientHost" . }}:6379 --password-file=/etc/kiwi
 
 {{/* Renders a pod that runs a shell script. The argument has the fields root, name and script, and may have:
   resources, env  those of the container;
-  backups         "read" or "write": the pod gets the claim of the backups, and the master keys;
+  claim           "backup" or "archive": the pod gets that claim in /backups, and the master keys;
   record          the name of a Secret that may not exist yet. The pod gets it, the credentials of a node, and the
-                  service account that may create it. */}}
+                  service account that may create it. It cannot write to the claim.
+Only a pod with a record gets an emptyDir, because kubectl drain refuses to evict such pods. */}}
 {{- define "kiwi.jobPod" -}}
 {{- $values := .root.Values -}}
 {{- $release := include "kiwi.name" .root -}}
-{{- $keys := and .backups $values.encryption.existingSecret -}}
+{{- $keys := and .claim $values.encryption.existingSecret -}}
 metadata:
   labels:
     {{- include "kiwi.labels" .root | nindent 4 }}
@@ -29,7 +34,18 @@ spec:
   serviceAccountName: {{ $release }}-setup
   {{- end }}
   {{- include "kiwi.podBasics" .root | nindent 2 }}
-  restartPolicy: Never
+  restartPolicy: {{ ternary "Always" "Never" (eq .name "archive") }}
+  {{- if and .record (eq (toString .claim) "archive") $values.archive.enabled }}
+  # The claim can be mounted on one machine only.
+  affinity:
+    podAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution:
+        - topologyKey: kubernetes.io/hostname
+          labelSelector:
+            matchLabels:
+              {{- include "kiwi.labels" .root | nindent 14 }}
+              app.kubernetes.io/component: archive
+  {{- end }}
   containers:
     - name: {{ .name }}
       {{- include "kiwi.containerBasics" .root | nindent 6 }}
@@ -44,23 +60,21 @@ spec:
       resources:
         {{- .resources | default (dict "requests" (dict "cpu" "50m" "memory" "64Mi")) | toYaml | nindent 8 }}
       volumeMounts:
-        - {name: scratch, mountPath: /tmp}
         - {name: secrets, mountPath: /etc/kiwi/secrets, readOnly: true}
         {{- if $values.tls.existingSecret }}
         - {name: tls, mountPath: /etc/kiwi/tls, readOnly: true}
         {{- end }}
         {{- if .record }}
+        - {name: scratch, mountPath: /tmp}
         - {name: record, mountPath: /etc/kiwi/record, readOnly: true}
         {{- end }}
-        {{- if .backups }}
-        - {name: backups, mountPath: /backups, readOnly: {{ eq .backups "read" }}}
+        {{- if .claim }}
+        - {name: backups, mountPath: /backups, readOnly: {{ not (empty .record) }}}
         {{- end }}
         {{- if $keys }}
         - {name: encryption, mountPath: /etc/kiwi/encryption, readOnly: true}
         {{- end }}
   volumes:
-    - name: scratch
-      emptyDir: {}
     - name: secrets
       secret:
         secretName: {{ include "kiwi.secretName" .root }}
@@ -81,13 +95,15 @@ spec:
         {{- end }}
     {{- end }}
     {{- with .record }}
+    - name: scratch
+      emptyDir: {}
     - name: record
       secret: {secretName: {{ . }}, defaultMode: 0440, optional: true}
     {{- end }}
-    {{- if .backups }}
+    {{- with .claim }}
     - name: backups
       persistentVolumeClaim:
-        claimName: {{ $values.backup.existingClaim | default (printf "%s-backup" $release) }}
+        claimName: {{ (get $values .).existingClaim | default (printf "%s-%s" $release .) }}
     {{- end }}
     {{- with $keys }}
     - name: encryption
@@ -103,6 +119,20 @@ prefix={{ include "kiwi.name" . }}-backup
 find . -maxdepth 1 -name "$prefix-*.partial" -mmin +60 -print -exec rm -r {} +
 {{ include "kiwi.ctl" . }} backup{{ include "kiwi.keyFlag" . }} "$prefix-$(date -u +%Y%m%d-%H%M%S).kiwi"
 ls -td "$prefix"-*.kiwi | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm -vr
+{{- end }}
+
+{{/* The script runs an archiver for each shard, and ends with the first one that exits. It names at most three pods of
+a shard, so that scaling does not change it. */}}
+{{- define "kiwi.archiveScript" -}}
+# Process 1 ignores a signal that has no handler.
+trap 'exit 0' TERM
+{{- range $ordinal := untilStep 1 (add1 (max 1 .Values.shards) | int) 1 }}
+{{- $shard := set (pick $ "Values" "Release") "Ordinal" $ordinal }}
+kiwi-ctl {{ include "kiwi.loginFlags" $ }}
+{{- range until (min 3 $.Values.replicas | int) }} --node={{ include "kiwi.shardName" $shard }}-{{ . }}.{{ include "kiwi.nodesDomain" $shard }}:6379{{ end }} \
+  archive{{ include "kiwi.keyFlag" $ }}{{ range $.Values.archive.args }} {{ squote . }}{{ end }} /backups/shard-{{ $ordinal }} &
+{{- end }}
+wait -n
 {{- end }}
 
 {{/* Names the Secret by which the setup job knows that its founding, or its recovery, has happened. */}}
@@ -172,6 +202,10 @@ backup={{ with $recover.backup }}/backups/{{ . }}{{ else }}$(ls -td /backups/{{ 
 ctl --timeout=600 recover --yes --generation={{ int $recover.generation }}
 {{- with $recover.shard }} --shard={{ int . }}{{ end }}
 {{- if eq $recover.from "backup" }} --from="${backup:?there is no backup}"{{ include "kiwi.keyFlag" . }}{{ end }}
+{{- if eq $recover.from "archive" }}{{ include "kiwi.keyFlag" . }}
+{{- with $recover.backup }} --from=/backups/{{ . }}
+{{- else }}{{ range until (max 1 .Values.shards | int) }} --from=/backups/shard-{{ add1 . }}{{ end }}{{ end }}
+{{- end }}
 {{- if eq $recover.from "empty" }} --empty{{ end }}
 {{- range $recover.args }} {{ squote . }}{{ end }} $(pods 1) >$record || { cat $record; exit 1; }
 {{- end }}

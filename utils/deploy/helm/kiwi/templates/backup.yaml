@@ -1,9 +1,8 @@
 {{- if .Values.backup.enabled -}}
-{{- $name := printf "%s-backup" (include "kiwi.name" .) -}}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  name: {{ $name }}
+  name: {{ include "kiwi.name" . }}-backup
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "kiwi.labels" . | nindent 4 }}
@@ -17,19 +16,6 @@ spec:
       activeDeadlineSeconds: {{ int .Values.backup.timeoutSeconds }}
       template:
         {{- $script := include "kiwi.backupScript" . }}
-        {{- include "kiwi.jobPod" (dict "root" . "name" "backup" "script" $script "backups" "write" "resources" .Values.backup.resources) | nindent 8 }}
-{{- if not .Values.backup.existingClaim }}
----
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "kiwi.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/resource-policy: keep
-spec:
-  {{- include "kiwi.claimSpec" .Values.backup | nindent 2 }}
-{{- end }}
+        {{- include "kiwi.jobPod" (dict "root" . "name" "backup" "script" $script "claim" "backup" "resources" .Values.backup.resources) | nindent 8 }}
+{{- include "kiwi.keptClaim" (list . "backup") }}
 {{- end }}

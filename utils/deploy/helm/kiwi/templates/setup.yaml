@@ -3,15 +3,17 @@
 {{- if and (not $recover.generation) (or $recover.shard $recover.backup $recover.args (ne $recover.from "survivors")) }}
 {{- fail "set recover.generation to the generation that the recovery is to end" }}
 {{- end }}
-{{- if and $recover.backup (ne $recover.from "backup") }}
-{{- fail "recover.backup needs recover.from=backup" }}
+{{- $fromClaim := has $recover.from (list "backup" "archive") }}
+{{- if and $recover.backup (not $fromClaim) }}
+{{- fail "recover.backup needs recover.from=backup or archive" }}
 {{- end }}
 {{- $job := dict "root" . "name" "setup" "script" (include "kiwi.setupScript" .) "record" (include "kiwi.recordName" .) "resources" $recover.resources }}
-{{- if eq $recover.from "backup" }}
-{{- if not (or .Values.backup.enabled .Values.backup.existingClaim) }}
-{{- fail "recover.from=backup needs backup.enabled or backup.existingClaim" }}
+{{- if $fromClaim }}
+{{- $source := get .Values $recover.from }}
+{{- if not (or $source.enabled $source.existingClaim) }}
+{{- fail (printf "recover.from=%[1]s needs %[1]s.enabled or %[1]s.existingClaim" $recover.from) }}
 {{- end }}
-{{- $job = set $job "backups" "read" }}
+{{- $job = set $job "claim" $recover.from }}
 {{- end }}
 {{- $pod := include "kiwi.jobPod" $job -}}
 # This job founds or recovers the cluster, and adds its shards. It is no hook: `helm --wait` would first wait for the pods,
