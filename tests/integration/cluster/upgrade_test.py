@@ -75,15 +75,15 @@ def test_the_guide_rolls_forward_and_back_under_load(tmp_path, seed):
         for section in ("Prepare", "Roll forward", "Go back", "Roll forward", "Finish"):
             for server in servers:
                 server.binary = builds.get(section, server.binary)
-            for step in steps_of(section):
-                follow(machines, *step)
-                if step[2].startswith("curl"):
-                    load.await_progress()
+            for machine in [1] if section == "Prepare" else machines.servers:
+                for _, _, command, shown in steps_of(section):
+                    follow(machines, section, machine, command, shown)
+                load.await_progress()
             if section == "Roll forward":
                 for server in servers:
                     assert_not_yet(server)
                 assert servers[0].command("RAFT.SNAPSHOT") == "OK", "the older build must load this checkpoint"
-        assert servers[2].command("NEXTSET", "k", "v") == "OK"
+        wait_until("the new command works", lambda: servers[2].command("NEXTSET", "k", "v") == "OK")
     wait_equal(servers)
 
 

@@ -49,7 +49,6 @@ class Reader:
     def __init__(self, folder, ports, redis=None):
         """`ports` maps the ports of the pages to the real ones."""
         self.folder = folder
-        (self.folder / "docs").symlink_to(paths.ROOT / "docs")
         (self.folder / "build").symlink_to(paths.build_dir)
         self.redis = redis
         self.ports = ports
@@ -84,12 +83,8 @@ class Reader:
         except TimeoutError:
             raise AssertionError(f"{page}: {section}: $ {command}: expected {shown}, got {said[0]!r}") from None
 
-    def prepare(self, page, section):
+    def prepare(self, section):
         """Sets up the state that the commands of a section expect."""
-        if page == "monitor.md" and section == "Prometheus":
-            text = re.search(r"```yaml\n(.*?)```", (GUIDES / page).read_text(), re.S)[1]
-            (self.folder / "prometheus.yml").write_text(text)
-            shutil.copy(paths.ROOT / "docs" / "alerts" / "kiwi.yml", self.folder)
         if section.startswith("1. "):
             with self.redis.client() as client:
                 client.pipeline([("SET", f"key {i}", i, "EX", 10000) for i in range(1000)])
@@ -113,7 +108,7 @@ def test_a_guide_shows_what_its_commands_print(tmp_path, reference, page):
     ports |= {7001 + i: server.port for i, server in enumerate(cluster.servers)}
     with contextlib.closing(Reader(tmp_path, ports, reference)) as reader:
         for section, its_steps in itertools.groupby(steps((GUIDES / page).read_text()), key=lambda step: step[0]):
-            reader.prepare(page, section)
+            reader.prepare(section)
             for step in its_steps:
                 reader.follow(page, *step)
 

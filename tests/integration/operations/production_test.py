@@ -1,0 +1,146 @@
+"""Follows docs/guides/production.md, and then repairs that cluster as the other guides say.
+
+Each machine is a folder and a loopback address, and its ports are free ones. The commands run in bash as they are written,
+except that the test stands in for systemctl, scp and the owners of files.
+"""
+import collections
+import contextlib
+import os
+import random
+import re
+import subprocess
+
+import pytest
+
+from testing import paths
+from testing.documents import pattern
+from testing.ports import free_port
+from testing.runbook import OPERATIONS, Page
+from testing.server import Server, Supervisor
+from testing.wait import wait_until
+
+GUIDES = paths.ROOT / "docs" / "guides"
+ARCHIVER_UNIT = paths.ROOT / "utils" / "deploy" / "debian" / "kiwi.kiwi-archive.service"
+# These commands are repeated until they show what the page says.
+LOOKS = ("curl", "promtool", "kiwi-ctl status", "kiwi-ctl check", "kiwi-ctl log", "redis-cli")
+SECONDS = 120
+STAND_INS = """
+chown() { :; }
+install() { command install "${@:3}"; }  # drops -o USER
+scp() { local to=${*: -1}; local host=${to%%:*}; cp "${@:1:$#-1}" "$MACHINES/${host##*.}/etc/kiwi"; }
+"""
+
+
+class Site:
+    """The four machines of the page."""
+
+    def __init__(self, root, stack):
+        self.root, self.stack = root, stack
+        self.network = f"127.{random.SystemRandom().randrange(1, 255)}.0."
+        self.ports = collections.defaultdict(free_port)
+        self.profiles = collections.defaultdict(str)  # earlier commands that set variables, by machine
+        self.servers = {machine: Server(tls=False) for machine in (1, 2, 3)}
+        for machine in (1, 2, 3, 4):
+            for folder in ("etc/kiwi", "etc/prometheus", "root", "var/lib"):
+                (root / str(machine) / folder).mkdir(parents=True)
+
+    def translate(self, machine, text):
+        text = text.replace("redis-cli ", "redis-cli -p 6379 ")
+        text = re.sub(r"(?<![\w/-])/(etc|root|var/lib)/", rf"{self.root}/{machine}/\1/", text)
+        text = re.sub(r"(?<=[ :])(6379|16379|9722|9090|9093)\b", lambda port: str(self.ports[port[0]]), text)
+        return text.replace("10.0.0.", self.network).replace("/usr/share/doc/kiwi", str(paths.ROOT))
+
+    def shell(self, machine, script):
+        programs = f"{paths.kiwi_server().parent}:{paths.reference('redis-cli').parent}"
+        return ["env", f"PATH={programs}:{os.environ['PATH']}", f"MACHINES={self.root}", "bash", "-ec",
+                STAND_INS + self.translate(machine, script)]
+
+    def run(self, machine, script):
+        """Runs a script, of which only the last line may be a systemctl command. Returns a CompletedProcess."""
+        script, _, service = script.partition("systemctl ")
+        done = subprocess.run(self.shell(machine, self.profiles[machine] + script), stdin=subprocess.DEVNULL, text=True,
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=SECONDS, check=False)
+        if script.startswith(("set -a", "export")):
+            self.profiles[machine] += script + "\n"
+        if service and done.returncode == 0:
+            self.systemctl(machine, *service.replace("enable --now", "start").split())
+        return done
+
+    def systemctl(self, machine, action, unit):
+        if unit == "prometheus":
+            self.spawn(machine, unit, "exec prometheus --config.file /etc/prometheus/prometheus.yml "
+                                      "--storage.tsdb.path /var/lib/prometheus --web.listen-address 127.0.0.1:9090")
+        elif unit == "kiwi-archive":
+            fields = dict(re.findall(r"^(\w+)=-?(.*)", ARCHIVER_UNIT.read_text(), re.M))
+            self.spawn(machine, unit,
+                       f"set -a; . {fields['EnvironmentFile']}; exec {fields['ExecStart'].removeprefix('/usr/bin/')}")
+        elif action == "stop":
+            self.servers[machine].stop()
+        else:
+            # scp has copied the paths of machine 4.
+            settings = self.root / str(machine) / "etc/kiwi/ctl.env"
+            settings.write_text(settings.read_text().replace(f"{self.root}/4/", f"{self.root}/{machine}/"))
+            server = self.servers[machine]
+            server.start(wait=False, command=self.shell(machine, "exec kiwi-server /etc/kiwi/kiwi.conf"))
+
+    def spawn(self, machine, name, script):
+        with open(Supervisor.current.folder / f"{name}.log", "ab") as log:
+            process = self.stack.enter_context(subprocess.Popen(self.shell(machine, script), stdout=log, stderr=log))
+        self.stack.callback(process.kill)
+
+    def follow(self, machine, command, *shown):
+        """Runs a command that must succeed, unless it only looks, and must print the lines `shown`. Returns its output."""
+        looks, said = command.startswith(LOOKS), [""]
+
+        def agrees():
+            done = self.run(machine, command)
+            said[0] = done.stdout
+            return (looks or done.returncode == 0) and all(re.search(pattern(line), said[0], re.M) for line in shown)
+        try:
+            wait_until("", agrees, SECONDS if looks else 0, 0.5)
+        except TimeoutError:
+            raise AssertionError(f"node{machine}$ {command}: expected {shown}, got {said[0]!r}") from None
+        return said[0]
+
+    def set_up(self):
+        for kind, block in re.findall(r"^```(sh|console)\n(.*?)^```$", (GUIDES / "production.md").read_text(), re.S | re.M):
+            if kind == "sh":
+                for machine in re.findall(r"node(\d)", block.splitlines()[0]):
+                    self.follow(int(machine), block.replace("\nn=1\n", f"\nn={machine}\n"))
+            else:
+                for _, machine, command, shown in Page(f"```console\n{block}```").steps:
+                    self.follow(machine, command, *shown)
+        for machine in self.servers:
+            self.profiles[machine] = self.profiles[4]
+
+    def follow_operations(self, title):
+        for section, machine, command, shown in Page(OPERATIONS.read_text()).steps:
+            if section == title:
+                secure = f'--cacert /etc/kiwi/ca.crt -u ":$(cat /etc/kiwi/token)" https://10.0.0.{machine}'
+                self.follow(machine, command.replace("http://127.0.0.1", secure), *shown)
+
+    def redis(self, command, reply):
+        self.follow(4, f"redis-cli --tls --cacert /etc/kiwi/ca.crt -h 10.0.0.3 {command}", reply)
+
+
+@pytest.mark.slow
+def test_a_newcomer_sets_up_a_secure_cluster_and_repairs_it(tmp_path):
+    with contextlib.ExitStack() as stack:
+        site = Site(tmp_path, stack)
+        site.set_up()
+        site.follow(4, "unset REDISCLI_AUTH; redis-cli --tls --cacert /etc/kiwi/ca.crt -h 10.0.0.1 get greeting", "NOAUTH …")
+        assert site.run(4, "redis-cli -h 10.0.0.1 ping").returncode != 0, "the port takes only TLS"
+        assert "KiwiNoLeader" in site.follow(4, "curl -s http://127.0.0.1:9090/api/v1/rules")
+
+        site.follow_operations("Replace a node")
+        site.servers[1].kill()
+        site.servers[2].kill()
+        site.follow_operations("Lost majority")
+        site.redis("get greeting", "hello")
+
+        wait_until("the archiver follows the new generation", lambda: any(tmp_path.glob("4/var/lib/*/generation-1")))
+        site.follow(4, "kiwi-ctl check /var/lib/kiwi-archive", "no damage found")
+        site.redis("flushall", "OK")
+        position = site.follow(4, "kiwi-ctl log /var/lib/kiwi-archive --match flushall", "… flushall").split()[0]
+        site.follow(4, f"kiwi-ctl recover --from /var/lib/kiwi-archive --until-index {position} --yes", "… generation 3 serves")
+        site.redis("get greeting", "hello")
