@@ -356,7 +356,8 @@ def test_the_archive_undoes_a_flush(plane, tmp_path):
         assert release.ask(pod, "SET", "key", 1) == release.ask(pod, "FLUSHALL") == "OK"
 
         (tmp_path / "keys").write_bytes(base64.b64decode(api.get("Secret", "keys")["data"]["keys"]))
-        search = ("log", release.volume("kiwi-archive") / "shard-1", "--key-file", tmp_path / "keys", "--match=flushall")
+        archive = release.volume("kiwi-archive") / "shard-1"
+        search = ("log", archive, "--key-file", tmp_path / "keys", "--match=flushall")
         position = wait_until("the flush is archived", lambda: ctl(*search).stdout.split(), SECONDS, 0.5)[0]
         release.upgrade(f"recover.generation=1,recover.from=archive,recover.args={{--until-index={position}}}")
         assert release.ask(release.settle(3)["kiwi-0"], "GET", "key") == b"1"

@@ -1,6 +1,6 @@
 """Follows docs/guides/production.md, and then repairs that cluster as the other guides say.
 
-Each machine is a folder and a loopback address, and its ports are free ones. The commands run in bash as they are written,
+Each machine is a folder and a loopback address, with free ports. The commands run in bash as they are written,
 except that the test stands in for systemctl, scp and the owners of files.
 """
 import collections
@@ -8,6 +8,7 @@ import contextlib
 import os
 import random
 import re
+import signal
 import subprocess
 
 import pytest
@@ -19,16 +20,24 @@ from testing.runbook import OPERATIONS, Page
 from testing.server import Server, Supervisor
 from testing.wait import wait_until
 
-GUIDES = paths.ROOT / "docs" / "guides"
+GUIDE = paths.ROOT / "docs" / "guides" / "production.md"
 ARCHIVER_UNIT = paths.ROOT / "utils" / "deploy" / "debian" / "kiwi.kiwi-archive.service"
 # These commands are repeated until they show what the page says.
 LOOKS = ("curl", "promtool", "kiwi-ctl status", "kiwi-ctl check", "kiwi-ctl log", "redis-cli")
+REDIS_CLI = "redis-cli --tls --cacert /etc/kiwi/ca.crt -h 10.0.0.3"
 SECONDS = 120
 STAND_INS = """
 chown() { :; }
 install() { command install "${@:3}"; }  # drops -o USER
 scp() { local to=${*: -1}; local host=${to%%:*}; cp "${@:1:$#-1}" "$MACHINES/${host##*.}/etc/kiwi"; }
 """
+
+
+class Service(Server):
+    """A node with its own address and password, which Server cannot ask whether it has started."""
+
+    def stop(self):
+        self._end(signal.SIGTERM, 0)
 
 
 class Site:
@@ -39,21 +48,21 @@ class Site:
         self.network = f"127.{random.SystemRandom().randrange(1, 255)}.0."
         self.ports = collections.defaultdict(free_port)
         self.profiles = collections.defaultdict(str)  # earlier commands that set variables, by machine
-        self.servers = {machine: Server(tls=False) for machine in (1, 2, 3)}
+        self.servers = {machine: Service() for machine in (1, 2, 3)}
         for machine in (1, 2, 3, 4):
-            for folder in ("etc/kiwi", "etc/prometheus", "root", "var/lib"):
+            for folder in ("etc/kiwi", "etc/prometheus", "var/lib"):
                 (root / str(machine) / folder).mkdir(parents=True)
 
     def translate(self, machine, text):
         text = text.replace("redis-cli ", "redis-cli -p 6379 ")
-        text = re.sub(r"(?<![\w/-])/(etc|root|var/lib)/", rf"{self.root}/{machine}/\1/", text)
+        text = re.sub(r"(?<![\w/-])/(etc|var/lib)/", rf"{self.root}/{machine}/\1/", text)
         text = re.sub(r"(?<=[ :])(6379|16379|9722|9090|9093)\b", lambda port: str(self.ports[port[0]]), text)
         return text.replace("10.0.0.", self.network).replace("/usr/share/doc/kiwi", str(paths.ROOT))
 
     def shell(self, machine, script):
         programs = f"{paths.kiwi_server().parent}:{paths.reference('redis-cli').parent}"
-        return ["env", f"PATH={programs}:{os.environ['PATH']}", f"MACHINES={self.root}", "bash", "-ec",
-                STAND_INS + self.translate(machine, script)]
+        return ["env", f"PATH={programs}:{os.environ['PATH']}", f"MACHINES={self.root}",
+                f"HOME={self.root}/{machine}", "bash", "-ec", STAND_INS + self.translate(machine, script)]
 
     def run(self, machine, script):
         """Runs a script, of which only the last line may be a systemctl command. Returns a CompletedProcess."""
@@ -89,7 +98,7 @@ class Site:
         self.stack.callback(process.kill)
 
     def follow(self, machine, command, *shown):
-        """Runs a command that must succeed, unless it only looks, and must print the lines `shown`. Returns its output."""
+        """Runs a command that must print the lines `shown`, and succeed unless it only looks. Returns its output."""
         looks, said = command.startswith(LOOKS), [""]
 
         def agrees():
@@ -103,7 +112,7 @@ class Site:
         return said[0]
 
     def set_up(self):
-        for kind, block in re.findall(r"^```(sh|console)\n(.*?)^```$", (GUIDES / "production.md").read_text(), re.S | re.M):
+        for kind, block in re.findall(r"^```(sh|console)\n(.*?)^```$", GUIDE.read_text(), re.S | re.M):
             if kind == "sh":
                 for machine in re.findall(r"node(\d)", block.splitlines()[0]):
                     self.follow(int(machine), block.replace("\nn=1\n", f"\nn={machine}\n"))
@@ -119,16 +128,13 @@ class Site:
                 secure = f'--cacert /etc/kiwi/ca.crt -u ":$(cat /etc/kiwi/token)" https://10.0.0.{machine}'
                 self.follow(machine, command.replace("http://127.0.0.1", secure), *shown)
 
-    def redis(self, command, reply):
-        self.follow(4, f"redis-cli --tls --cacert /etc/kiwi/ca.crt -h 10.0.0.3 {command}", reply)
-
 
 @pytest.mark.slow
 def test_a_newcomer_sets_up_a_secure_cluster_and_repairs_it(tmp_path):
     with contextlib.ExitStack() as stack:
         site = Site(tmp_path, stack)
         site.set_up()
-        site.follow(4, "unset REDISCLI_AUTH; redis-cli --tls --cacert /etc/kiwi/ca.crt -h 10.0.0.1 get greeting", "NOAUTH …")
+        site.follow(4, f"unset REDISCLI_AUTH; {REDIS_CLI} get greeting", "NOAUTH …")
         assert site.run(4, "redis-cli -h 10.0.0.1 ping").returncode != 0, "the port takes only TLS"
         assert "KiwiNoLeader" in site.follow(4, "curl -s http://127.0.0.1:9090/api/v1/rules")
 
@@ -136,11 +142,12 @@ def test_a_newcomer_sets_up_a_secure_cluster_and_repairs_it(tmp_path):
         site.servers[1].kill()
         site.servers[2].kill()
         site.follow_operations("Lost majority")
-        site.redis("get greeting", "hello")
+        site.follow(4, f"{REDIS_CLI} get greeting", "hello")
 
         wait_until("the archiver follows the new generation", lambda: any(tmp_path.glob("4/var/lib/*/generation-1")))
         site.follow(4, "kiwi-ctl check /var/lib/kiwi-archive", "no damage found")
-        site.redis("flushall", "OK")
+        site.follow(4, f"{REDIS_CLI} flushall", "OK")
         position = site.follow(4, "kiwi-ctl log /var/lib/kiwi-archive --match flushall", "… flushall").split()[0]
-        site.follow(4, f"kiwi-ctl recover --from /var/lib/kiwi-archive --until-index {position} --yes", "… generation 3 serves")
-        site.redis("get greeting", "hello")
+        site.follow(4, f"kiwi-ctl recover --from /var/lib/kiwi-archive --until-index {position} --yes",
+                    "… generation 3 serves")
+        site.follow(4, f"{REDIS_CLI} get greeting", "hello")
