@@ -33,7 +33,7 @@ function(kiwi_library folder)
   # Optimising instrumented code doubles its compile time, which pays only on the path of a command.
   # A precompiled header serves one level of optimisation.
   set(header_owner kiwi_base)
-  if(KIWI_SANITIZE AND folder MATCHES "^(backup|config|ctl|datadir|identity|membership|sentinel|server|shard)")
+  if(KIWI_SANITIZE AND folder MATCHES "^(backup|config|ctl|datadir|identity|membership|sentinel|server|shard|stats)")
     target_compile_options(${name} PRIVATE -O0)
     set(header_owner kiwi_config)
   endif()
@@ -130,7 +130,8 @@ kiwi_library(memory kiwi_request)
 kiwi_library(membership kiwi_request kiwi_sentinel)
 kiwi_library(sharding kiwi_membership kiwi_memory kiwi_shard_plan)
 kiwi_library(backup kiwi_sharding)
-kiwi_library(server kiwi_backup)
+kiwi_library(stats kiwi_membership kiwi_memory)
+kiwi_library(server kiwi_backup kiwi_stats)
 kiwi_library(ctl kiwi_server deps::cli11)
 
 # Tests, benchmarks and examples replace these sources at link time, so each needs its own object file.

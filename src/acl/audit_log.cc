@@ -453,4 +453,22 @@ void AuditLog::AddRevocation(const AuditClient& client) {
   file_->Add(EndAuditLine(line), AuditClass::kAccess);
 }
 
+void AuditLog::AddStats(metrics::Report& out) const {
+  const metrics::Rows rows(out, metrics::kPageRuntime);
+  if (!rows) return;
+  const AuditStats totals = stats();
+  rows.Counter({"kiwi_audit_lines_total", "Lines written to the audit log."}, totals.written_lines);
+  rows.Counters({"kiwi_audit_lost_lines_total",
+                 "Audit lines that were dropped: overflow, the queue was full; rate, clients "
+                 "without a login caused too many."},
+                [&](metrics::Samples& samples) {
+                  samples.Add({{"reason", "overflow"}}, totals.lost_by_overflow);
+                  samples.Add({{"reason", "rate"}}, totals.lost_by_rate);
+                });
+  rows.Gauge({"kiwi_audit_queued_bytes", "Size of the audit lines that wait for the disk."},
+             totals.queued_bytes);
+  rows.Counter({"kiwi_audit_write_errors_total", "Failed attempts to write or sync the audit log."},
+               totals.write_errors);
+}
+
 }  // namespace kiwi::acl

@@ -14,6 +14,7 @@
 #include "base/clock.h"
 #include "base/status.h"
 #include "commands/core/command.h"
+#include "metrics/report.h"
 
 namespace kiwi::acl {
 
@@ -83,6 +84,7 @@ class AuditLog {
   void Close();
   bool enabled() const { return file_ != nullptr; }
   AuditStats stats() const;
+  void AddStats(metrics::Report& out) const;
 
   // Returns nullopt if the call is not to be recorded. `error` is the text of its error reply, or
   // empty. `args` may have any length. A call of ONCE is described as its inner call.

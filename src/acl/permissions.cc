@@ -368,9 +368,15 @@ uint64_t AclLog::Total(DeniedKind kind) const {
   return found == totals_.end() ? 0 : found->second;
 }
 
-void AclLog::ResetTotals() {
-  MutexLock lock(mu_);
-  totals_.clear();
+void AclLog::AddStats(metrics::Report& out) const {
+  const metrics::Rows rows(out, metrics::kInfoStats);
+  if (!rows) return;
+  rows.Resettable("acl_access_denied_auth", Total(DeniedKind::kAuth));
+  rows.Resettable("acl_access_denied_cmd", Total(DeniedKind::kCommand));
+  rows.Resettable("acl_access_denied_key", Total(DeniedKind::kKey));
+  rows.Resettable("acl_access_denied_channel", Total(DeniedKind::kChannel));
+  rows.Resettable("acl_access_denied_tls_cert", Total(DeniedKind::kCertificate));
+  rows.Resettable("acl_access_denied_db", Total(DeniedKind::kDatabase));
 }
 
 void AclLog::SetMaxLength(size_t length) {

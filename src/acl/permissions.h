@@ -17,6 +17,7 @@
 #include "acl/rules.h"
 #include "base/mutex.h"
 #include "commands/core/command.h"
+#include "metrics/report.h"
 
 namespace kiwi::acl {
 
@@ -124,9 +125,9 @@ class AclLog {
   void Add(AclLogEntry entry) KIWI_EXCLUDES(mu_);
   std::vector<AclLogEntry> Newest(size_t count_max) const KIWI_EXCLUDES(mu_);
   void Reset() KIWI_EXCLUDES(mu_);
-  // Returns the number of refusals since the start or ResetTotals. Reset does not change it.
+  // Returns the number of refusals since the start. Reset does not change it.
   uint64_t Total(DeniedKind kind) const KIWI_EXCLUDES(mu_);
-  void ResetTotals() KIWI_EXCLUDES(mu_);
+  void AddStats(metrics::Report& out) const KIWI_EXCLUDES(mu_);
   void SetMaxLength(size_t length) KIWI_EXCLUDES(mu_);  // Takes effect with the next entry.
 
  private:

@@ -161,4 +161,19 @@ void BackupFetches::DropIdle() {
   }
 }
 
+void Backups::AddStats(metrics::Report& out) {
+  const metrics::Rows rows(out, metrics::kPageStorage);
+  if (!rows) return;
+  rows.Gauge({"kiwi_last_backup_timestamp_seconds",
+              "Unix time of the last complete backup that this node has served; 0: none."},
+             archive.last_backup_unix_s());
+  rows.Gauge({"kiwi_archive_lag_entries",
+              "Committed entries that kiwi-ctl archive has not stored; 0 without an archiver."},
+             archive.lag_entries());
+  rows.Gauge({"kiwi_encryption_key_source_failed",
+              "1 while the key file or command fails or lacks a needed key, so that the node could "
+              "not start again."},
+             !key_watch.fault().empty());
+}
+
 }  // namespace kiwi::backup

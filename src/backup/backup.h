@@ -95,6 +95,8 @@ struct Backups {
         key_rotation(&engine),
         key_watch(&engine) {}
 
+  void AddStats(metrics::Report& out);
+
   request::Engine& engine;
   const std::string dir;  // The folder of RAFT.BACKUP.
   BackupFetches fetches;

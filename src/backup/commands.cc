@@ -6,11 +6,11 @@
 #include "backup/backup.h"
 #include "base/numbers.h"
 #include "commands/core/args.h"
-#include "commands/core/diagnostics_view.h"
 #include "commands/core/operator_commands.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
+#include "metrics/report.h"
 #include "request/thread_state.h"
 #include "sharding/sharding.h"
 
@@ -34,9 +34,8 @@ Status StartCheckpoint(Context& ctx) {
 }
 
 void LastSave(Context& ctx) {
-  InfoStats stats;
-  ctx.server->diagnostics->CollectInfo(kNeedBasics, &stats);
-  ctx.reply.Integer(stats.persistence.last_checkpoint_unix_s);
+  const metrics::Report report = ctx.server->statistics->Collect(metrics::kInfoPersistence);
+  ctx.reply.Integer(report.Get(metrics::kInfoPersistence, "rdb_last_save_time").integer());
 }
 
 void ReplyCheckpointError(Context& ctx, const Status& status) {

@@ -4,6 +4,7 @@
 #include <unordered_set>
 #include <utility>
 
+#include "base/clock.h"
 #include "commands/core/command.h"
 
 namespace kiwi::connection {
@@ -241,6 +242,49 @@ void ClientRegistry::ForEach(const std::function<void(ClientRecord&)>& visit) co
     MutexLock lock(stripe.mu);
     for (const auto& [id, entry] : stripe.entries) visit(*entry.record);
   }
+}
+
+// Some libraries send INFO on each new connection, so its cost must not grow with their number. With
+// many clients, the sums may therefore be a moment old.
+ClientRegistry::Sums ClientRegistry::RecentSums() {
+  constexpr size_t kExactClientsMax = 256;
+  constexpr int64_t kAgeNsMax = 100'000'000;
+  const int64_t now_ns = SystemClock().MonotonicNs();
+  MutexLock lock(sums_mu_);
+  if (count() > kExactClientsMax && now_ns - summed_ns_ <= kAgeNsMax) return sums_;
+  Sums sums;
+  ForEach([&sums](ClientRecord& record) {
+    const commands::ClientInfo client = record.Describe(0);
+    sums.blocked += client.blocked ? 1 : 0;
+    sums.tracking += client.tracking ? 1 : 0;
+    sums.subscribed += record.subscribed() ? 1 : 0;
+    sums.watching += client.watched_keys > 0 ? 1 : 0;
+    sums.query_bytes_max =
+        std::max<uint64_t>(sums.query_bytes_max, client.query_bytes + client.argument_bytes);
+    sums.output_bytes_max = std::max<uint64_t>(sums.output_bytes_max, client.unsent_bytes);
+    (record.Has(ClientRecord::kReplica) ? sums.replica_bytes : sums.normal_bytes) +=
+        client.memory_bytes;
+  });
+  sums_ = sums;
+  summed_ns_ = now_ns;
+  return sums;
+}
+
+void ClientRegistry::AddStats(metrics::Report& out) {
+  const metrics::Rows rows(out, metrics::kInfoClients | metrics::kPageRuntime);
+  const metrics::Rows memory(out, metrics::kInfoMemory);
+  if (rows) rows.Gauge("connected_clients", {"kiwi_clients", "Connected clients."}, count());
+  if (!rows.in_info() && !memory) return;
+  const Sums sums = RecentSums();
+  rows.Field("client_recent_max_input_buffer", sums.query_bytes_max);
+  rows.Field("client_recent_max_output_buffer", sums.output_bytes_max);
+  rows.Field("blocked_clients", sums.blocked);
+  rows.Field("tracking_clients", sums.tracking);
+  rows.Field("pubsub_clients", sums.subscribed);
+  rows.Field("watching_clients", sums.watching);
+  rows.Zeros({"cluster_connections", "clients_in_timeout_table"});
+  memory.Field("mem_clients_slaves", sums.replica_bytes);
+  memory.Field("mem_clients_normal", sums.normal_bytes);
 }
 
 }  // namespace kiwi::connection

@@ -20,6 +20,7 @@
 #include "base/strangers.h"
 #include "commands/core/client_info.h"
 #include "commands/core/pubsub_view.h"
+#include "metrics/report.h"
 
 namespace kiwi::connection {
 
@@ -180,7 +181,22 @@ class ClientRegistry {
   bool Unblock(uint64_t id, bool by_error);
   void ForEach(const std::function<void(ClientRecord&)>& visit) const;
 
+  void AddStats(metrics::Report& out) KIWI_EXCLUDES(sums_mu_);
+
  private:
+  // Totals and maxima over all clients.
+  struct Sums {
+    uint64_t blocked = 0;
+    uint64_t tracking = 0;
+    uint64_t subscribed = 0;
+    uint64_t watching = 0;
+    uint64_t query_bytes_max = 0;
+    uint64_t output_bytes_max = 0;
+    uint64_t normal_bytes = 0;
+    uint64_t replica_bytes = 0;
+  };
+  Sums RecentSums() KIWI_EXCLUDES(sums_mu_);
+
   struct Entry {
     std::shared_ptr<ClientRecord> record;
     CloseFn close;
@@ -198,6 +214,10 @@ class ClientRegistry {
   std::atomic<uint64_t> next_id_{1};
   std::atomic<size_t> count_{0};
   std::array<Stripe, kStripes> stripes_;
+
+  Mutex sums_mu_;
+  Sums sums_ KIWI_GUARDED_BY(sums_mu_);
+  int64_t summed_ns_ KIWI_GUARDED_BY(sums_mu_) = 0;
 };
 
 }  // namespace kiwi::connection

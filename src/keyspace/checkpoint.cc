@@ -544,6 +544,7 @@ struct Checkpointer::Impl {
   const CheckpointWriter* serving;
   Phase phase KIWI_GUARDED_BY(mu) = Phase::kIdle;
   uint64_t begun_index KIWI_GUARDED_BY(mu) = 0;
+  int64_t begun_ns KIWI_GUARDED_BY(mu) = 0;
   uint64_t begun_changes KIWI_GUARDED_BY(mu) = 0;  // Keyspace::changes at Begin
   uint64_t saved_changes KIWI_GUARDED_BY(mu) = 0;  // the same, for the last complete checkpoint
   Progress last KIWI_GUARDED_BY(mu);
@@ -592,6 +593,7 @@ void Checkpointer::Begin(CheckpointMeta meta) {
   KIWI_CHECK(impl_->phase == Impl::Phase::kIdle, "one checkpoint at a time");
   impl_->phase = Impl::Phase::kBegun;
   impl_->begun_index = meta.applied_index;
+  impl_->begun_ns = SystemClock().MonotonicNs();
   impl_->begun_changes = impl_->keyspace->changes();
   impl_->writer->Begin(meta.applied_index, std::move(meta.host));
 }
@@ -667,6 +669,9 @@ Checkpointer::Progress Checkpointer::progress() const {
   MutexLock lock(impl_->mu);
   Progress progress = impl_->last;
   progress.running = impl_->writer->running();
+  if (impl_->phase == Impl::Phase::kBegun || impl_->phase == Impl::Phase::kRunning) {
+    progress.running_ms = (SystemClock().MonotonicNs() - impl_->begun_ns) / 1'000'000;
+  }
   progress.unsaved_changes = impl_->keyspace->changes() - impl_->saved_changes;
   progress.pages_written = impl_->writer->pages_written();
   progress.bytes_written = impl_->writer->bytes_written();

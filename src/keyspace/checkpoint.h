@@ -73,6 +73,7 @@ class Checkpointer {
     uint64_t bytes_written = 0;
     int64_t duration_ms = 0;       // of the last complete checkpoint
     uint64_t unsaved_changes = 0;  // growth of Keyspace::changes since then
+    int64_t running_ms = -1;       // age of the checkpoint being written; -1: none
   };
   Progress progress() const;  // any thread
 

@@ -1,20 +1,19 @@
 // RAFT.STATUS, the commands that change the members or the leader, and their counterparts from Redis.
 
 #include <string>
-#include <variant>
 #include <vector>
 
 #include "base/numbers.h"
 #include "base/trace.h"
 #include "commands/core/args.h"
-#include "commands/core/diagnostics_view.h"
-#include "commands/core/info_writer.h"
 #include "commands/core/operator_commands.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "keyspace/slot_states.h"
 #include "membership/services.h"
+#include "metrics/history.h"
+#include "metrics/report.h"
 #include "request/bans.h"
 
 namespace kiwi::commands {
@@ -23,19 +22,6 @@ namespace {
 using membership::ClusterReport;
 using membership::MemberReport;
 using membership::SnapshotReport;
-
-struct ReplyStat {
-  protocol::ReplyWriter& reply;
-  void operator()(int64_t value) const { reply.Integer(value); }
-  void operator()(double value) const { reply.Double(value); }
-  void operator()(const std::string& value) const { reply.Bulk(value); }
-};
-
-struct StatText {
-  std::string operator()(int64_t value) const { return std::to_string(value); }
-  std::string operator()(double value) const { return FormatDecimal(value, 3); }
-  std::string operator()(const std::string& value) const { return value; }
-};
 
 std::string ToText(const Address& address) { return address.port == 0 ? "" : address.ToString(); }
 
@@ -64,25 +50,30 @@ Entries EntriesOf(const SnapshotReport& snapshot) {
           {"started_unix_ms", snapshot.started_unix_ms}};
 }
 
+Entries EntriesOf(const std::vector<metrics::Field>& fields) {
+  Entries entries;
+  for (const auto& [name, value] : fields) {
+    const bool integer = value.type() == metrics::Value::Type::kInteger;
+    entries.push_back(integer ? MapEntry(name, value.integer()) : MapEntry(name, value.ToString()));
+  }
+  return entries;
+}
+
 // Replies with the samples, oldest first.
 void ReplyHistory(Context& ctx) {
-  InfoStats stats;
-  ctx.server->diagnostics->CollectInfo(kNeedHistory, &stats);
-  ctx.reply.Array(stats.history.size());
-  for (const HistorySample& sample : stats.history) {
-    std::vector<MapEntry> entries = {{"unix_ms", sample.unix_ms}};
-    for (size_t i = 0; i < kHistoryStats.size(); ++i)
-      entries.emplace_back(kHistoryStats[i], static_cast<int64_t>(sample.stats[i]));
+  const auto samples = ctx.server->history->Samples();
+  ctx.reply.Array(samples.size());
+  for (const metrics::History::Sample& sample : samples) {
+    Entries entries;
+    for (size_t i = 0; i < sample.size(); ++i)
+      entries.emplace_back(metrics::History::kNames[i], sample[i]);
     ReplyMap(ctx.reply, entries);
   }
 }
 
 // Replies with one line for each field, member and snapshot, in the format of INFO.
-void ReplyText(Context& ctx, const InfoStats& stats, const ClusterReport& report,
-               const Entries& entries) {
+void ReplyText(Context& ctx, const ClusterReport& report, const Entries& entries) {
   std::string text;
-  for (const NamedStat& stat : stats.raft)
-    text.append(stat.name).append(":").append(std::visit(StatText{}, stat.value)).append("\r\n");
   for (const MapEntry& entry : entries) text.append(entry.Text(':')).append("\r\n");
   const auto line = [&text](const char* name, uint64_t id, const Entries& fields) {
     text.append(name).append(std::to_string(id));
@@ -99,8 +90,6 @@ void RaftStatus(Context& ctx) {
   if (ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "history")) return ReplyHistory(ctx);
   const bool as_text = ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "text");
   if (ctx.args.size() > 1 && !as_text) return ctx.reply.Error(kSyntaxError);
-  InfoStats stats;
-  ctx.server->diagnostics->CollectInfo(kNeedRaft, &stats);
   const ClusterReport report = ctx.server->membership->admin.Report(UsesTls(ctx.session));
   Entries entries = {{"cluster_id", std::to_string(report.cluster_id)},
                      {"shard", report.shard},
@@ -113,12 +102,11 @@ void RaftStatus(Context& ctx) {
                      {"leader_address", ToText(report.leader_client)}};
   // This tells a user who may not run SHARD STATUS that there can be other shards.
   if (ctx.keyspace.slots().sharded()) entries.emplace(entries.begin() + 1, "sharded", "yes");
-  if (as_text) return ReplyText(ctx, stats, report, entries);
-  ctx.reply.Map(stats.raft.size() + entries.size() + 2);
-  for (const NamedStat& stat : stats.raft) {
-    ctx.reply.Bulk(stat.name);
-    std::visit(ReplyStat{ctx.reply}, stat.value);
-  }
+  const metrics::Report stats = ctx.server->statistics->Collect(metrics::kInfoRaft);
+  const Entries figures = EntriesOf(stats.fields(metrics::kInfoRaft));
+  entries.insert(entries.begin(), figures.begin(), figures.end());
+  if (as_text) return ReplyText(ctx, report, entries);
+  ctx.reply.Map(entries.size() + 2);
   for (const MapEntry& entry : entries) entry.Write(ctx.reply);
   ctx.reply.Bulk("members");
   ctx.reply.Array(report.members.size());

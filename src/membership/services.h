@@ -34,7 +34,8 @@ struct Services {
   };
 
   explicit Services(const Dependencies& in)
-      : roster(in.local, in.client_address, in.cluster_enabled, in.sentinel_name),
+      : local(in.local),
+        roster(in.local, in.client_address, in.cluster_enabled, in.sentinel_name),
         health(in.local),
         identity(in.local, in.self, in.peers, in.audit),
         admin(in.local, &health, &identity, in.request_restart),
@@ -50,6 +51,9 @@ struct Services {
     divergence_watch.Tick();
   }
 
+  void AddStats(metrics::Report& out);
+
+  const LocalNode local;
   Roster roster;
   HealthCheck health;
   IdentityService identity;

@@ -8,6 +8,7 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "keyspace/defrag_cursor.h"
+#include "metrics/report.h"
 #include "request/engine.h"
 #include "runtime/unique_task.h"
 
@@ -37,6 +38,7 @@ class Defragmenter {
   int64_t percent() const { return percent_; }
   // Returns the number of allocations that were moved.
   uint64_t hits() const { return hits_; }
+  void AddStats(metrics::Report& out) const;
 
  private:
   void Step() KIWI_EXCLUDES(mu_);

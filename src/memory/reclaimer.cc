@@ -34,6 +34,14 @@ uint64_t BytesOf(keyspace::Keyspace& keyspace,
   return bytes;
 }
 
+// Returns the share of the stripe's keys with a TTL that are in `expired`. The caller holds the stripe.
+double StaleShare(keyspace::Keyspace& keyspace, int stripe,
+                  std::span<const keyspace::Keyspace::ExpiredKey> expired) {
+  const auto keys = std::ranges::count_if(expired, [](const auto& key) { return key.fields == 0; });
+  if (keys == 0) return 0;
+  return metrics::Ratio(static_cast<uint64_t>(keys), keyspace.CountKeys(stripe, /*expiring=*/true));
+}
+
 }  // namespace
 
 // Each write of the round holds a reference, so the round ends when the last one is applied or has failed.
@@ -69,7 +77,10 @@ Reclaimer::Reclaimer(request::Engine* engine, request::ReadPath* reads, request:
 
 void Reclaimer::Tick() {
   if (paused_()) return;
-  if (!node_.is_leader() || node_.storage_failed()) return reads_.NoneExpiredLeft();
+  if (!node_.is_leader() || node_.storage_failed()) {
+    stale_percent_ = 0;
+    return reads_.NoneExpiredLeft();
+  }
   if (evictor_.OverLimit()) return Wake();
   if (busy_.exchange(true)) return;
   evicts_ = false;
@@ -102,6 +113,8 @@ bool Reclaimer::Expire(const RoundRef& round) {
   std::vector<std::string> abandoned;
   size_t taken = 0;
   bool skipped = false;
+  int visited = 0;
+  double stale_shares = 0;
   for (int i = 0; i < keyspace::kStripeCount && taken < kRoundSize; ++i) {
     const int stripe = std::exchange(next_stripe_, (next_stripe_ + 1) % keyspace::kStripeCount);
     expired.clear();
@@ -112,6 +125,8 @@ bool Reclaimer::Expire(const RoundRef& round) {
       skipped = skipped || !lock.held();
       if (!lock.held()) continue;
       keyspace_.CollectExpired(stripe, now_ms, kRoundSize - taken, &expired);
+      ++visited;
+      stale_shares += StaleShare(keyspace_, stripe, expired);
       if (evicts_) round->expired_bytes += BytesOf(keyspace_, expired);
       if (pieces_may_come) keyspace_.uploads().FindAbandoned(stripe, now_ms, &abandoned);
     }
@@ -123,6 +138,8 @@ bool Reclaimer::Expire(const RoundRef& round) {
   }
   if (taken == 0 && !skipped) reads_.NoneExpiredLeft();
   for (const std::string& id : abandoned) request::Upload::Drop(node_, id);
+  if (visited > 0) stale_percent_ = 0.95 * stale_percent_ + 0.05 * 100 * stale_shares / visited;
+  if (taken >= kRoundSize) ++full_rounds_;
   return taken >= kRoundSize;
 }
 
@@ -169,6 +186,14 @@ void Reclaimer::Propose(int db, const std::vector<std::string>& args, const Roun
   request::InternalWrite::Propose(
       node_, runtime::Priority::kNormal, db, args,
       [round](const request::WriteResult& reply) { round->Note(reply); });
+}
+
+void Reclaimer::AddStats(metrics::Report& out) const {
+  const metrics::Rows rows(out, metrics::kInfoStats);
+  rows.Field("expired_stale_perc", stale_percent_.load());
+  // Rounds are limited by their size, where Redis's are limited by time.
+  rows.Resettable("expired_time_cap_reached_count", full_rounds_.load());
+  rows.Zeros({"expire_cycle_cpu_milliseconds"});
 }
 
 }  // namespace kiwi::memory

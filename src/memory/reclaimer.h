@@ -12,6 +12,7 @@
 #include <string>
 #include <vector>
 
+#include "metrics/report.h"
 #include "request/engine.h"
 #include "request/maxmemory.h"
 #include "request/read_path.h"
@@ -31,6 +32,7 @@ class Reclaimer {
   // Starts an eviction round on a worker. Call it when an admitted write brings the memory near maxmemory.
   void Wake();
   void SetActiveExpire(bool on) { expires_ = on; }
+  void AddStats(metrics::Report& out) const;
 
  private:
   struct Round;
@@ -52,6 +54,9 @@ class Reclaimer {
   const std::function<bool()> paused_;
   runtime::UniqueTask task_;
   std::atomic<bool> expires_{true};
+  std::atomic<double> stale_percent_{
+      0};  // Moving average of the share of expired keys among those with a TTL.
+  std::atomic<uint64_t> full_rounds_{0};
   std::atomic<bool> busy_{false};  // A round is queued or under way, and owns the following fields.
   bool evicts_ = false;
   int next_stripe_ = 0;

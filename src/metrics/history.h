@@ -1,4 +1,4 @@
-// Keeps the recent values of a few metrics in a ring of bounded size.
+// Keeps the recent values of a few key figures, for INFO history and RAFT.STATUS HISTORY.
 #pragma once
 
 #include <algorithm>
@@ -6,23 +6,24 @@
 #include <cstddef>
 #include <cstdint>
 #include <deque>
+#include <string_view>
 
 #include "base/mutex.h"
 
 namespace kiwi::metrics {
 
-// Thread-safe.
-template <size_t kStats>
+// The class is thread-safe.
 class History {
  public:
-  struct Sample {
-    int64_t unix_ms = 0;
-    std::array<double, kStats> stats{};
-  };
-  // This limit overrides the options. It keeps a server's history below 1 MiB.
+  static constexpr std::array<std::string_view, 11> kNames = {
+      "unix_ms",         "commands_per_second", "clients", "queued_batches", "network_threads",
+      "storage_threads", "backpressure_events", "term",    "commit_index",   "applied_index",
+      "lag_entries"};
+  using Sample = std::array<int64_t, kNames.size()>;
+  // Keeps the history below 1 MiB, whatever the options say.
   static constexpr size_t kSamplesMax = 10'000;
 
-  // Keeps so many samples, the latest ones; at least one.
+  // Sets the number of samples to keep, which is at least one.
   void SetSize(size_t samples) {
     MutexLock lock(mu_);
     size_ = std::clamp<size_t>(samples, 1, kSamplesMax);
@@ -33,7 +34,7 @@ class History {
     samples_.push_back(sample);
     Trim();
   }
-  // The latest last.
+  // Returns the samples, oldest first.
   std::deque<Sample> Samples() const {
     MutexLock lock(mu_);
     return samples_;

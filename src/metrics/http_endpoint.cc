@@ -18,6 +18,99 @@
 #include "base/thread.h"
 
 namespace kiwi::metrics {
+
+// --- access ---
+
+namespace {
+
+bool SameInConstantTime(std::string_view given, std::string_view secret) {
+  unsigned char difference = given.size() == secret.size() ? 0 : 1;
+  for (size_t i = 0; i < given.size(); ++i) {
+    const char expected = secret.empty() ? '\0' : secret[i % secret.size()];
+    difference |= static_cast<unsigned char>(given[i] ^ expected);
+  }
+  return difference == 0;
+}
+
+int Base64Digit(char c) {
+  if (c >= 'A' && c <= 'Z') return c - 'A';
+  if (c >= 'a' && c <= 'z') return c - 'a' + 26;
+  if (c >= '0' && c <= '9') return c - '0' + 52;
+  if (c == '+') return 62;
+  return c == '/' ? 63 : -1;
+}
+
+std::optional<std::string> DecodeBase64(std::string_view text) {
+  while (!text.empty() && text.back() == '=') text.remove_suffix(1);
+  std::string out;
+  uint32_t bits = 0;
+  int count = 0;
+  for (const char c : text) {
+    const int digit = Base64Digit(c);
+    if (digit < 0) return std::nullopt;
+    bits = (bits << 6) | static_cast<uint32_t>(digit);
+    count += 6;
+    if (count >= 8) {
+      count -= 8;
+      out.push_back(static_cast<char>((bits >> count) & 0xFF));
+    }
+  }
+  return out;
+}
+
+// Returns the text after `scheme`, which matches in any case, or nullopt for another scheme.
+std::optional<std::string_view> AfterScheme(std::string_view header, std::string_view scheme) {
+  if (header.size() <= scheme.size() || header[scheme.size()] != ' ') return std::nullopt;
+  const auto same = [](char a, char b) { return (a | 0x20) == (b | 0x20); };
+  if (!std::equal(scheme.begin(), scheme.end(), header.begin(), same)) return std::nullopt;
+  header.remove_prefix(std::min(header.find_first_not_of(' ', scheme.size()), header.size()));
+  return header;
+}
+
+}  // namespace
+
+bool Authorized(const Credentials& credentials, std::string_view header) {
+  if (credentials.empty()) return true;
+  bool right = false;
+  if (const auto token = AfterScheme(header, "bearer")) {
+    for (const std::string& secret : credentials.tokens)
+      right |= SameInConstantTime(*token, secret);
+  }
+  if (const auto basic = AfterScheme(header, "basic")) {
+    const std::string pair = DecodeBase64(*basic).value_or("");
+    const size_t colon = pair.find(':');
+    if (colon == std::string::npos) return false;
+    for (const std::string& password : credentials.passwords)
+      right |= SameInConstantTime(pair, credentials.user + ":" + password);
+    for (const std::string& token : credentials.tokens)
+      right |= SameInConstantTime(std::string_view(pair).substr(colon + 1), token);
+  }
+  return right;
+}
+
+bool ReachableFromOutside(std::string_view numeric_address) {
+  const std::string address(numeric_address);
+  in_addr v4{};
+  if (inet_pton(AF_INET, address.c_str(), &v4) == 1) return (ntohl(v4.s_addr) >> 24) != 127;
+  in6_addr v6{};
+  return inet_pton(AF_INET6, address.c_str(), &v6) != 1 || !IN6_IS_ADDR_LOOPBACK(&v6);
+}
+
+bool RateLimit::Take(int64_t now_ns) {
+  if (per_second_ == 0) return true;
+  const auto limit = static_cast<double>(per_second_);
+  if (!begun_) tokens_ = limit;
+  const double passed_s = begun_ ? static_cast<double>(now_ns - filled_at_ns_) / 1e9 : 0;
+  begun_ = true;
+  filled_at_ns_ = now_ns;
+  tokens_ = std::min(limit, tokens_ + passed_s * limit);
+  if (tokens_ < 1) return false;
+  tokens_ -= 1;
+  return true;
+}
+
+// --- the endpoint ---
+
 namespace {
 
 constexpr size_t kRequestBytesMax = 8192;
@@ -35,7 +128,7 @@ MHD_Result Send(MHD_Connection* connection, const HttpAnswer& answer) {
   // libmicrohttpd copies the body; it leaves it out for HEAD.
   MHD_Response* const response = MHD_create_response_from_buffer(
       answer.body.size(), const_cast<char*>(answer.body.data()), MHD_RESPMEM_MUST_COPY);
-  if (response == nullptr) return MHD_NO;  // closes the connection
+  if (response == nullptr) return MHD_NO;  // Closes the connection.
   AddHeader(response, MHD_HTTP_HEADER_CONTENT_TYPE, answer.content_type.c_str());
   AddHeader(response, MHD_HTTP_HEADER_CACHE_CONTROL, "no-store");
   AddHeader(response, "Content-Security-Policy", kContentSecurityPolicy);
@@ -222,7 +315,7 @@ void HttpEndpoint::Impl::ResumeUntilStopped() {
   }
 }
 
-// Returns 200, or the status of the refusal. Only those who may ask count against the rate limits, so
+// Returns 200, or the status of the refusal. Only authorized requests count against the rate limits, so
 // that strangers cannot use them up.
 std::optional<int> HttpEndpoint::Impl::Admit(MHD_Connection* connection, Audience audience) {
   if (audience == Audience::kAnybody) return 200;
@@ -306,7 +399,7 @@ Status HttpEndpoint::Start() {
     KIWI_ASSIGN_OR_RETURN(fd, ListenForHttp(options));
   }
 
-  // Twice connections_max: those that gave way are counted until libmicrohttpd has closed them.
+  // The limit is twice connections_max, because evicted connections count until they are closed.
   impl_->daemon = MHD_start_daemon(
       flags, static_cast<uint16_t>(options.port), nullptr, nullptr, &Impl::OnRequest, impl_.get(),
       MHD_OPTION_NOTIFY_CONNECTION, &Impl::OnConnection, impl_.get(), MHD_OPTION_CONNECTION_LIMIT,
@@ -341,7 +434,7 @@ void HttpEndpoint::AddClient(int fd, std::shared_ptr<const GatewayClient> client
     impl_->added[fd] = std::move(client);
   }
   const sockaddr address = {.sa_family = AF_UNIX, .sa_data = {}};
-  MHD_add_connection(impl_->daemon, fd, &address, sizeof address);  // It closes `fd` if it fails.
+  MHD_add_connection(impl_->daemon, fd, &address, sizeof address);  // Closes `fd` on failure.
 }
 
 void HttpEndpoint::SetRate(int64_t requests_per_second) {
@@ -360,6 +453,44 @@ Status HttpEndpoint::SetCredentials(Credentials credentials) {
 HttpStats HttpEndpoint::stats() const {
   MutexLock lock(impl_->mu);
   return impl_->stats;
+}
+
+// --- the status page ---
+
+namespace {
+
+using std::string_view_literals::operator""sv;
+
+struct PageFile {
+  std::string_view name;
+  std::string_view content;
+};
+
+constexpr PageFile kPageFiles[] = {
+#include <status_page_files.inc>
+};
+
+std::string ContentTypeOf(std::string_view name) {
+  if (name.ends_with(".svg")) return "image/svg+xml";
+  if (name.ends_with(".css")) return "text/css; charset=utf-8";
+  if (name.ends_with(".js")) return "text/javascript; charset=utf-8";
+  return "text/html; charset=utf-8";
+}
+
+}  // namespace
+
+std::vector<HttpEndpoint::Route> StatusPageRoutes(std::function<HttpAnswer()> scrape) {
+  constexpr auto kBrowsers = HttpEndpoint::Audience::kBrowsers;
+  std::vector<HttpEndpoint::Route> routes = {{"/page/metrics", std::move(scrape), kBrowsers}};
+  for (const PageFile& file : kPageFiles) {
+    const auto answer = [file] {
+      return HttpAnswer{.content_type = ContentTypeOf(file.name),
+                        .body = std::string(file.content)};
+    };
+    std::string path = file.name == "index.html" ? "/" : "/page/" + std::string(file.name);
+    routes.push_back({std::move(path), answer, kBrowsers});
+  }
+  return routes;
 }
 
 }  // namespace kiwi::metrics

@@ -1,11 +1,11 @@
-// A small HTTP server for metrics: fixed paths, GET and HEAD alone, one thread that never waits for a
-// single client. Nothing here ever runs on a thread that serves clients of the database.
+// A small HTTP server for metrics. It has fixed paths, accepts only GET and HEAD, and runs on its own
+// thread, which never waits for a single client.
 //
-// What a hostile client can do is bounded: a request of more than 8 KiB, or silence for longer
-// than the time-out, ends its connection; each connection carries one request; no file of the disk is
-// ever served; what is asked more often than the rate limit allows is answered 429 without any work.
-// The rules of base/strangers.h delay the answers to guessed credentials, and choose the connection
-// that gives way to a new one: whoever asks quickly is answered, however many slow clients there are.
+// The cost of a hostile client is bounded. A request of more than 8 KiB, or a timeout, closes the
+// connection. Each connection carries one request, and no file is ever read from the disk. Requests
+// beyond the rate limit get 429 without any work. The rules of base/strangers.h delay the answers to
+// guessed credentials, and choose the connection to close when a new one arrives, so slow clients
+// cannot lock out a fast one.
 #pragma once
 
 #include <atomic>
@@ -19,22 +19,55 @@
 #include "base/clock.h"
 #include "base/status.h"
 #include "base/strangers.h"
-#include "metrics/access.h"
 
 namespace kiwi::metrics {
 
-struct HttpOptions {
-  std::string bind = "127.0.0.1";    // numeric IPv4 or IPv6
-  int port = 0;                      // 0: a free one, see port()
-  Credentials credentials;           // must not be empty if bind is reachable from outside
-  int64_t requests_per_second = 50;  // with the right credentials; 0: no limit
-  bool behind_gateway = false;       // Another component listens there and calls AddClient.
-  int connections_max = 32;
-  int timeout_s = 2;  // without a byte from or to a client
+// --- access ---
+
+// A request must carry "Bearer <token>" in its Authorization header, or "Basic …" with the user and a
+// password. Either is enough if both are set. If neither is set, every request is accepted.
+// A browser cannot send a bearer token, so a token also counts as the password of any user.
+struct Credentials {
+  std::string user;
+  std::vector<std::string> passwords = {};  // Any of them is accepted.
+  std::vector<std::string> tokens = {};
+  bool empty() const { return passwords.empty() && tokens.empty(); }
 };
 
-// kConfig: no such address, or others could reach it and there are no credentials. Start would refuse
-// the same.
+// `header` is the value of the Authorization header, or empty. Secrets are compared in constant time.
+bool Authorized(const Credentials& credentials, std::string_view header);
+
+// Returns false only for addresses that no other machine can reach: 127.0.0.0/8 and ::1.
+bool ReachableFromOutside(std::string_view numeric_address);
+
+// A token bucket that holds one second's worth of tokens. The class is not thread-safe.
+class RateLimit {
+ public:
+  explicit RateLimit(int64_t per_second) : per_second_(per_second) {}
+  void SetRate(int64_t per_second) { per_second_ = per_second; }
+  // Takes a token, or returns false if there is none. `now_ns` must be monotonic.
+  bool Take(int64_t now_ns);
+
+ private:
+  int64_t per_second_;  // 0 for no limit.
+  bool begun_ = false;
+  int64_t filled_at_ns_ = 0;
+  double tokens_ = 0;
+};
+
+// --- the endpoint ---
+
+struct HttpOptions {
+  std::string bind = "127.0.0.1";    // A numeric IPv4 or IPv6 address.
+  int port = 0;                      // 0 picks a free port.
+  Credentials credentials;           // Required if other machines can reach `bind`.
+  int64_t requests_per_second = 50;  // Limits authorized requests. 0 for no limit.
+  bool behind_gateway = false;       // Another component listens there and calls AddClient.
+  int connections_max = 32;
+  int timeout_s = 2;  // Closes a connection that is idle for this long.
+};
+
+// Returns kConfig if the address is malformed, or if other machines could reach it without credentials.
 Status CheckBind(const HttpOptions& options);
 
 struct HttpAnswer {
@@ -43,7 +76,7 @@ struct HttpAnswer {
   std::string body;
 };
 
-// Totals, by answer.
+// Counts the requests by their answer.
 struct HttpStats {
   uint64_t answered = 0;
   uint64_t unauthorized = 0;  // 401
@@ -58,7 +91,7 @@ struct GatewayClient {
   std::atomic<Evictable::Stage> stage{Evictable::Stage::kSilent};
 };
 
-// Thread-safe, except Start and Stop.
+// The class is thread-safe, except for Start and Stop.
 class HttpEndpoint {
  public:
   enum class Audience : uint8_t {
@@ -76,21 +109,21 @@ class HttpEndpoint {
     Audience audience = Audience::kTools;
   };
 
-  // The clock outlives it.
+  // The clock must outlive the endpoint.
   HttpEndpoint(HttpOptions options, std::vector<Route> routes, Clock* clock);
-  ~HttpEndpoint();  // Stop()
+  ~HttpEndpoint();  // Calls Stop.
   HttpEndpoint(const HttpEndpoint&) = delete;
   HttpEndpoint& operator=(const HttpEndpoint&) = delete;
 
-  // kConfig: no credentials, and others could reach it; kNetwork: the address cannot be listened on.
+  // Returns the errors of CheckBind, or kNetwork if it cannot listen on the address.
   Status Start();
-  void Stop();  // waits for an answer that is being made. Idempotent.
+  void Stop();  // Waits for the request in progress. Further calls do nothing.
   int port() const;
 
   // Takes ownership of a connected unix socket, and serves it. The endpoint must be running.
   void AddClient(int fd, std::shared_ptr<const GatewayClient> client);
   void SetRate(int64_t requests_per_second);
-  // kConfig, and nothing changes: Start would refuse them.
+  // Returns kConfig, and changes nothing, if Start would refuse the credentials.
   Status SetCredentials(Credentials credentials);
   HttpStats stats() const;
 
@@ -98,5 +131,9 @@ class HttpEndpoint {
   struct Impl;
   std::unique_ptr<Impl> impl_;
 };
+
+// Returns the routes of the status page: "/", the files of the folder `page` and Chart.js, which the build
+// embeds in the program, and the path at which the page polls `scrape` for all of its figures.
+std::vector<HttpEndpoint::Route> StatusPageRoutes(std::function<HttpAnswer()> scrape);
 
 }  // namespace kiwi::metrics

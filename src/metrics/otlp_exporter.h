@@ -13,9 +13,17 @@
 #include "base/status.h"
 #include "base/thread.h"
 #include "base/trace.h"
-#include "metrics/otlp_client.h"
+#include "metrics/report.h"
 
 namespace kiwi::metrics {
+
+class OtlpClient;
+
+struct OtlpTarget {
+  std::string url;           // /v1/traces stands in for a missing path.
+  std::string headers;       // A secret, in the form of OTEL_EXPORTER_OTLP_HEADERS.
+  std::string ca_cert_file;  // If empty, the system's authorities are trusted.
+};
 
 struct TracingOptions {
   OtlpTarget target;  // Without a URL, the node makes no spans.
@@ -25,12 +33,12 @@ struct TracingOptions {
 // Returns the error with which OtlpExporter::Start would refuse the options.
 Status CheckTracing(const TracingOptions& options);
 
-// Start and Stop belong to one thread. Any thread may read the counters.
+// Start and Stop belong to one thread. Any thread may call AddStats.
 class OtlpExporter {
  public:
   // The queue must outlive the exporter.
   OtlpExporter(TracingOptions options, SpanQueue* queue);
-  ~OtlpExporter() { Stop(); }
+  ~OtlpExporter();  // Calls Stop.
   OtlpExporter(const OtlpExporter&) = delete;
   OtlpExporter& operator=(const OtlpExporter&) = delete;
 
@@ -39,9 +47,7 @@ class OtlpExporter {
   // Sends the remaining spans for at most a quarter of a second.
   void Stop();
 
-  uint64_t exported_spans() const { return exported_.load(); }
-  // Returns the number of spans that the collector has refused, or that did not reach it.
-  uint64_t failed_spans() const { return failed_.load(); }
+  void AddStats(Report& out) const;
 
  private:
   static constexpr int64_t kNever = std::numeric_limits<int64_t>::max();
@@ -56,7 +62,8 @@ class OtlpExporter {
   std::unique_ptr<OtlpClient> client_;
   LogLimiter warnings_{60'000};
   std::atomic<uint64_t> exported_{0};
-  std::atomic<uint64_t> failed_{0};
+  std::atomic<uint64_t> failed_{
+      0};  // Spans that the collector has refused, or that did not reach it.
   std::atomic<int64_t> deadline_ns_{kNever};  // Set by Stop.
   ServiceThread thread_;
 };

@@ -389,4 +389,17 @@ void Pubsub::OnPeerSilent(raft::NodeId peer) {
   counts_.erase(peer);
 }
 
+void Pubsub::AddStats(metrics::Report& out) {
+  metrics::Rows(out, metrics::kInfoRuntime | metrics::kPageRuntime)
+      .Counter("pubsub_dropped_messages",
+               {"kiwi_pubsub_dropped_messages_total",
+                "Published messages that were not sent to a slow or unreachable node or shard."},
+               dropped());
+  const metrics::Rows rows(out, metrics::kInfoStats);
+  if (!rows) return;
+  rows.Field("pubsub_channels", channels().Count(commands::SubscriptionKind::kChannel));
+  rows.Field("pubsub_patterns", channels().Count(commands::SubscriptionKind::kPattern));
+  rows.Field("pubsubshard_channels", channels().Count(commands::SubscriptionKind::kShardChannel));
+}
+
 }  // namespace kiwi::pubsub

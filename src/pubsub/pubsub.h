@@ -23,6 +23,7 @@
 #include "base/hash.h"
 #include "base/mutex.h"
 #include "commands/core/pubsub_view.h"
+#include "metrics/report.h"
 #include "pubsub/channels.h"
 #include "raft/core/types.h"
 #include "raft/snapshot/transfer.h"
@@ -185,6 +186,8 @@ class Pubsub final : public commands::PubsubView {
   // Resends counts that could not be sent, and delivers messages that have waited too long. Call
   // this a few times a second.
   void Maintain() KIWI_EXCLUDES(sending_mu_);
+
+  void AddStats(metrics::Report& out);
 
  private:
   using Counts = std::array<std::unordered_map<std::string, uint64_t, StringHash, std::equal_to<>>,

@@ -283,4 +283,13 @@ void ClientTracking::UpdateRecord() {
   record_->tracking_redirect = on() ? static_cast<int64_t>(client_->options.redirect) : -1;
 }
 
+void Tracking::AddStats(metrics::Report& out) const {
+  const metrics::Rows rows(out, metrics::kInfoStats);
+  if (!rows) return;
+  const TrackingStats totals = stats();
+  rows.Field("tracking_total_keys", totals.keys);
+  rows.Field("tracking_total_items", totals.items);
+  rows.Field("tracking_total_prefixes", totals.prefixes);
+}
+
 }  // namespace kiwi::pubsub

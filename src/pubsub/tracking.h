@@ -26,6 +26,7 @@
 #include "connection/client_registry.h"
 #include "connection/push_queue.h"
 #include "keyspace/change.h"
+#include "metrics/report.h"
 
 namespace kiwi::pubsub {
 
@@ -74,6 +75,7 @@ class Tracking final : public keyspace::ChangeListener {
   // PushQueue::Wake afterwards.
   void Maintain() KIWI_EXCLUDES(mu_);
   TrackingStats stats() const KIWI_EXCLUDES(mu_);
+  void AddStats(metrics::Report& out) const KIWI_EXCLUDES(mu_);
 
   // --- keyspace::ChangeListener ---
   void OnKeyChanged(const keyspace::KeyChange& change) override;

@@ -1,5 +1,7 @@
 #include "replication/feed.h"
 
+#include <spdlog/fmt/fmt.h>
+
 #include <algorithm>
 #include <memory>
 #include <utility>
@@ -256,20 +258,15 @@ void ReplicationFeed::SetBacklog(size_t bytes, int64_t ttl_s) {
   if (stream_) stream_->SetBacklogBytes(bytes);
 }
 
-commands::ReplicationStats ReplicationFeed::GetStats() {
+ReplicationStats ReplicationFeed::GetStats() {
   MutexLock lock(mu_);
-  commands::ReplicationStats stats = counts_;
+  ReplicationStats stats = counts_;
   stats.backlog_size = std::max(backlog_bytes_, ReplicationStream::kBacklogBytesMin);
   if (stream_) {
     stats.stream = {stream_->id(), stream_->end()};
     stats.backlog_begin = stream_->backlog_begin();
   }
   return stats;
-}
-
-void ReplicationFeed::ResetCounts() {
-  MutexLock lock(mu_);
-  counts_ = {};
 }
 
 // --- the applier ---
@@ -336,6 +333,105 @@ void ReplicationFeed::EndEntry() {
   if (noted_.size() != 0) noted_.Clear();
   noted_field_expiry_ = false;
   expired_.clear();
+}
+
+// --- statistics ---
+
+namespace {
+
+void AddMasterLinkStats(const commands::ClusterState& cluster, uint64_t offset,
+                        const metrics::Rows& rows) {
+  const commands::ClusterNode* const leader = cluster.leader();
+  rows.Field("master_host", leader != nullptr ? leader->host : "");
+  rows.Field("master_port", leader != nullptr ? leader->port : 0);
+  rows.Field("master_link_status", cluster.ok ? "up" : "down");
+  rows.Field("master_last_io_seconds_ago", leader != nullptr && cluster.ok ? leader->lag_s : -1);
+  rows.Constant("master_sync_in_progress", 0);
+  rows.Field("slave_read_repl_offset", offset);
+  rows.Field("slave_repl_offset", offset);
+  if (!cluster.ok) {
+    const bool heard = leader != nullptr && leader->node != cluster.own && leader->heard_ms != 0;
+    rows.Field("master_link_down_since_seconds", heard ? leader->lag_s : -1);
+  }
+  rows.Constant("slave_priority", 100);
+  rows.Constant("slave_read_only", 1);
+  rows.Constant("replica_announced", 1);
+}
+
+// Tools subtract a replica's offset from the master's to get its lag. So a node is shown as far below
+// `offset` as it lags in the Raft log.
+void AddReplicaStats(const commands::ClusterState& cluster,
+                     std::span<const commands::ClientInfo> clients, uint64_t offset,
+                     const metrics::Rows& rows) {
+  std::vector<std::string> replicas;
+  const auto add = [&replicas](std::string_view host, std::string_view port, bool online,
+                               uint64_t received, int64_t lag_s) {
+    replicas.push_back(fmt::format("ip={},port={},state={},offset={},lag={}", host, port,
+                                   online ? "online" : "send_bulk", received, lag_s));
+  };
+  const commands::ClusterNode* const self = cluster.self();
+  for (const commands::ClusterNode& node : cluster.nodes) {
+    if (!cluster.leads() || node.node == cluster.own || node.failed) continue;
+    const uint64_t lag =
+        self != nullptr && self->offset > node.offset ? self->offset - node.offset : 0;
+    add(node.host, std::to_string(node.port), !node.loading, offset - std::min(lag, offset),
+        node.lag_s);
+  }
+  for (const commands::ClientInfo& client : clients) {
+    const std::string_view address = client.address;
+    const size_t colon = std::min(address.rfind(':'), address.size());
+    const std::string_view port = address.substr(std::min(colon + 1, address.size()));
+    add(address.substr(0, colon), port, client.synchronized, client.acknowledged, client.idle_s);
+  }
+  rows.Field("connected_slaves", replicas.size());
+  for (size_t i = 0; i < replicas.size(); ++i) rows.Field("slave" + std::to_string(i), replicas[i]);
+}
+
+}  // namespace
+
+void AddReplicationStats(const commands::ClusterState& cluster, const ReplicationStats& feed,
+                         std::span<const commands::ClientInfo> replicas,
+                         const metrics::Rows& rows) {
+  const commands::ClusterNode* const self = cluster.self();
+  const uint64_t log_offset = self != nullptr ? self->offset : 0;
+  const uint64_t offset = feed.active() ? feed.stream.offset : log_offset;
+  rows.Field("role", cluster.leads() ? "master" : "slave");
+  if (!cluster.leads()) AddMasterLinkStats(cluster, log_offset, rows);
+  AddReplicaStats(cluster, replicas, offset, rows);
+  rows.Constant("master_failover_state", "no-failover");
+  rows.Field("master_replid", feed.active() ? feed.stream.id : cluster.replication_id);
+  rows.Constant("master_replid2", std::string(40, '0'));
+  rows.Field("master_repl_offset", offset);
+  rows.Constant("second_repl_offset", -1);
+  rows.Field("repl_backlog_active", feed.active());
+  rows.Field("repl_backlog_size", feed.backlog_size);
+  rows.Field("repl_backlog_first_byte_offset", feed.active() ? feed.backlog_begin + 1 : 0);
+  rows.Field("repl_backlog_histlen", feed.backlog_bytes());
+}
+
+void ReplicationFeed::AddStats(connection::ClientRegistry& clients,
+                               FunctionRef<commands::ClusterState()> describe_cluster,
+                               int64_t now_ms, metrics::Report& out) {
+  if (!out.Wants(metrics::kInfoMemory | metrics::kInfoStats | metrics::kInfoReplication)) return;
+  const ReplicationStats feed = GetStats();
+  const metrics::Rows memory(out, metrics::kInfoMemory);
+  memory.Field("mem_replication_backlog", feed.backlog_bytes());
+  memory.Field("mem_total_replication_buffers", feed.backlog_bytes());
+
+  const metrics::Rows totals(out, metrics::kInfoStats);
+  totals.Resettable("sync_full", feed.full_syncs);
+  totals.Resettable("sync_partial_ok", feed.partial_syncs);
+  totals.Resettable("sync_partial_err", feed.partial_syncs_refused);
+  totals.Constant("instantaneous_input_repl_kbps", 0.0);
+  totals.Constant("instantaneous_output_repl_kbps", 0.0);
+  totals.Zeros(
+      {"total_net_repl_input_bytes", "total_net_repl_output_bytes", "slave_expires_tracked_keys"});
+
+  const metrics::Rows rows(out, metrics::kInfoReplication);
+  if (!rows) return;
+  std::vector<commands::ClientInfo> replicas;
+  if (feed.active()) replicas = clients.List({.type = commands::ClientType::kReplica}, now_ms);
+  AddReplicationStats(describe_cluster().For(out.tls()), feed, replicas, rows);
 }
 
 }  // namespace kiwi::replication

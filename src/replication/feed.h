@@ -21,12 +21,12 @@
 
 #include "base/mutex.h"
 #include "commands/core/cluster_state.h"
-#include "commands/core/info_stats.h"
 #include "commands/types/effects.h"
 #include "connection/client_registry.h"
 #include "connection/client_settings.h"
 #include "connection/push_queue.h"
 #include "keyspace/keyspace.h"
+#include "metrics/report.h"
 
 namespace kiwi::replication {
 
@@ -39,6 +39,25 @@ struct ReplicaOptions {
   // The replica understands hash fields that expire. Older servers would ignore their commands.
   bool takes_field_expiry = false;
 };
+
+// --- statistics ---
+
+struct ReplicationStats {
+  commands::StreamPosition stream;  // The end of the stream. The id is empty if there is none.
+  uint64_t backlog_begin = 0;       // The offset of the oldest byte that is kept.
+  uint64_t backlog_size = 0;        // The configured limit, in bytes.
+  uint64_t full_syncs = 0;
+  uint64_t partial_syncs = 0;
+  uint64_t partial_syncs_refused = 0;
+
+  bool active() const { return !stream.id.empty(); }
+  uint64_t backlog_bytes() const { return stream.offset - backlog_begin; }
+};
+
+// Adds the fields of INFO replication. The leader is the master, and the other nodes and the clients
+// in `replicas` are its replicas. Offsets are indexes of the Raft log, unless this node has a stream.
+void AddReplicationStats(const commands::ClusterState& cluster, const ReplicationStats& feed,
+                         std::span<const commands::ClientInfo> replicas, const metrics::Rows& rows);
 
 // --- the stream ---
 //
@@ -129,8 +148,11 @@ class ReplicationFeed {
   // it forever.
   void SetBacklog(size_t bytes, int64_t ttl_s) KIWI_EXCLUDES(mu_);
   size_t started() KIWI_EXCLUDES(mu_);  // Counts the replicas that receive changes.
-  commands::ReplicationStats GetStats() KIWI_EXCLUDES(mu_);
-  void ResetCounts() KIWI_EXCLUDES(mu_);
+  ReplicationStats GetStats() KIWI_EXCLUDES(mu_);
+  // `clients` includes the replicas of this feed. `describe_cluster` is called only if needed.
+  void AddStats(connection::ClientRegistry& clients,
+                FunctionRef<commands::ClusterState()> describe_cluster, int64_t now_ms,
+                metrics::Report& out) KIWI_EXCLUDES(mu_);
 
   // --- the applier ---
   // Returns true if there is a stream, so applied writes must be reported.
@@ -191,8 +213,8 @@ class ReplicationFeed {
   // When the last replica left, or 0 while there is one.
   int64_t left_ms_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t sent_ms_ KIWI_GUARDED_BY(mu_) = 0;
-  bool sent_ KIWI_GUARDED_BY(mu_) = false;                  // Since the last Maintain.
-  commands::ReplicationStats counts_ KIWI_GUARDED_BY(mu_);  // Only the sync counters are used.
+  bool sent_ KIWI_GUARDED_BY(mu_) = false;        // Since the last Maintain.
+  ReplicationStats counts_ KIWI_GUARDED_BY(mu_);  // Only the sync counters are used.
 };
 
 // --- one client ---

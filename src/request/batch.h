@@ -53,7 +53,7 @@
 #include "raft/node/read_queue.h"
 #include "request/breaker.h"
 #include "request/session_state.h"
-#include "request/stage_stats.h"
+#include "request/stats.h"
 #include "request/transaction.h"
 #include "runtime/priority.h"
 #include "runtime/priority_channel.h"

@@ -347,7 +347,7 @@ void CommandRecorder::Scope::ReportSize(int64_t elapsed_ns) {
 }
 
 void CommandRecorder::Scope::CountForSlot(const CallSize& size) const {
-  commands::SlotTraffic traffic{.cpu_ns = static_cast<uint64_t>(size.elapsed_ns)};
+  SlotTraffic traffic{.cpu_ns = static_cast<uint64_t>(size.elapsed_ns)};
   // The commands of a transaction count only their time, because EXEC counts their bytes.
   if (queue_ != nullptr || !batch_.session().multi.executing) {
     traffic.bytes_in = static_cast<uint64_t>(size.request_bytes);

@@ -89,13 +89,6 @@ class LatencySum {
   std::atomic<uint64_t> count_{0};
 };
 
-// The mean latency of the batches that backpressure delayed, and of all others.
-struct BatchLatencies {
-  uint64_t delayed_count = 0;
-  int64_t delayed_mean_us = 0;
-  int64_t others_mean_us = 0;
-};
-
 struct Backpressure {
   Pauses full;                              // A priority level of the channel was full.
   Pauses unread;                            // A client left too many replies unread.

@@ -1,5 +1,7 @@
 #include "request/engine.h"
 
+#include <spdlog/fmt/fmt.h>
+
 #include <algorithm>
 #include <chrono>
 #include <cstdio>
@@ -892,6 +894,135 @@ Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next,
     next += entries.size();
   }
   return {};
+}
+
+// --- statistics ---
+
+void Engine::AddStats(metrics::Report& out) {
+  AddKeyspaceStats(out);
+  AddPersistenceStats(out);
+  AddStorageStats(out);
+  AddApplyStats(out);
+}
+
+uint64_t Engine::CountKeys() {
+  uint64_t total = 0;
+  for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
+    std::atomic<uint64_t>& count = key_counts_[static_cast<size_t>(stripe)];
+    const keyspace::StripeLock lock(*keyspace_, keyspace::StripeSet::Of(stripe),
+                                    keyspace::LockMode::kShared, MayBlock::kNo);
+    if (lock.held()) count = keyspace_->CountKeys(stripe, /*expiring=*/false);
+    total += count;
+  }
+  return total;
+}
+
+void Engine::AddKeyspaceStats(metrics::Report& out) {
+  const metrics::Rows rows(out, metrics::kInfoStats | metrics::kPageRuntime);
+  rows.Gauges({"kiwi_keys", "Keys in all databases."},
+              [this](metrics::Samples& samples) { samples.Add({}, CountKeys()); });
+  rows.Resettable("expired_keys", {"kiwi_expired_keys_total", "Keys deleted because they expired."},
+                  keyspace_->expired_keys());
+  rows.Resettable("expired_fields", keyspace_->expired_fields());
+
+  const metrics::Rows memory(out, metrics::kInfoMemory);
+  if (!memory) return;
+  keyspace::ScriptStore& scripts = keyspace_->scripts();
+  const auto libraries = scripts.Libraries();
+  size_t functions = 0;
+  for (const keyspace::LibraryRef& library : libraries) functions += library->functions.size();
+  memory.Field("used_memory_raft_log", log_->CachedBytes());
+  memory.Field("used_memory_backends", log_->GetStats().memory_bytes);
+  memory.Bytes("used_memory_scripts", scripts.memory_bytes());
+  memory.Field("number_of_cached_scripts", scripts.script_count());
+  memory.Field("number_of_functions", functions);
+  memory.Field("number_of_libraries", libraries.size());
+  memory.Field("lazyfree_pending_objects", keyspace_->pending_frees());
+  memory.Resettable("lazyfreed_objects", keyspace_->background_frees());
+}
+
+// Checkpoints stand for Redis's RDB file, and the Raft log for an AOF that is never rewritten.
+void Engine::AddPersistenceStats(metrics::Report& out) {
+  const metrics::Rows rows(out, metrics::kInfoPersistence | metrics::kPageStorage);
+  if (!rows) return;
+  const keyspace::Checkpointer::Progress progress = checkpointer_->progress();
+  rows.Field("rdb_changes_since_last_save", progress.unsaved_changes);
+  rows.Field("rdb_last_bgsave_time_sec", progress.duration_ms / 1000);
+  rows.Field("rdb_current_bgsave_time_sec",
+             progress.running_ms < 0 ? -1 : progress.running_ms / 1000);
+  rows.Gauge("checkpoint_last_ms",
+             {"kiwi_checkpoint_seconds", "Duration of the last checkpoint.", metrics::kFromMs},
+             progress.duration_ms);
+  rows.Field("aof_enabled", persistent_);
+  rows.Constant("aof_last_rewrite_time_sec", -1);
+  rows.Constant("aof_current_rewrite_time_sec", -1);
+  rows.Constant("aof_last_bgrewrite_status", "ok");
+  rows.Constant("current_fork_perc", 0.0);
+  rows.Zeros({"async_loading", "aof_rewrite_in_progress", "aof_rewrite_scheduled",
+              "current_cow_peak", "current_cow_size", "current_cow_size_age",
+              "current_save_keys_processed", "current_save_keys_total", "rdb_last_cow_size",
+              "rdb_last_load_keys_expired", "rdb_last_load_keys_loaded", "aof_rewrites",
+              "aof_rewrites_consecutive_failures", "aof_last_cow_size", "module_fork_in_progress",
+              "module_fork_last_cow_size"});
+}
+
+void Engine::AddStorageStats(metrics::Report& out) {
+  const metrics::Rows rows(out, metrics::kPageStorage);
+  if (!rows) return;
+  const storage::Stats stats = log_->GetStats();
+  const metrics::Rows store = rows.With("backend", log_->EngineName()).With("store", "log");
+  store.Gauge({"kiwi_storage_disk_bytes", "Size of the files in use."}, stats.disk_bytes);
+  store.Gauge(
+      {"kiwi_storage_wal_bytes", "Size of the write-ahead logs, which disk_bytes includes."},
+      stats.wal_bytes);
+  store.Gauge({"kiwi_storage_memory_bytes", "Memory of write buffers and caches."},
+              stats.memory_bytes);
+  store.Counter({"kiwi_storage_written_bytes_total", "Bytes of written batches."},
+                stats.bytes_written);
+  store.Counter({"kiwi_storage_writes_total", "Written batches."}, stats.writes);
+  store.Histogram({"kiwi_storage_sync_seconds", "Time of synced writes, and of syncs alone."},
+                  stats.syncs);
+  store.Counter({"kiwi_storage_errors_total", "Writes and syncs that failed."}, stats.errors);
+  rows.Gauge({"kiwi_checkpoint_bytes", "Size of the last checkpoint on disk."},
+             snapshots_->disk_bytes());
+  rows.Gauges({"kiwi_encryption_key",
+               "Always 1 for each master key that the data need; none: unencrypted data. The label "
+               "current is yes for the key that encrypts new data."},
+              [this](metrics::Samples& samples) {
+                for (const storage::KeyId key : needed_keys()) {
+                  samples.Add({{"key", storage::KeyName(key)},
+                               {"current", key == keys_->current() ? "yes" : "no"}},
+                              1);
+                }
+              });
+  for (const auto& [folder, path] : {std::pair("data", dir_), std::pair("log", log_path_)}) {
+    // The memory backend has no folder.
+    const Result<storage::DiskSpace> space = storage::DiskSpaceOf(path);
+    const storage::DiskSpace bytes = space.ok() ? *space : storage::DiskSpace();
+    const metrics::Rows disk = rows.With("folder", folder).If(space.ok());
+    disk.Gauge({"kiwi_disk_free_bytes",
+                "Free space for the server on the disk of a folder: data or log (the Raft log)."},
+               bytes.free_bytes);
+    disk.Gauge({"kiwi_disk_size_bytes", "Size of the disk of a folder."}, bytes.total_bytes);
+  }
+}
+
+void Engine::AddApplyStats(metrics::Report& out) {
+  const metrics::Rows rows(out, metrics::kInfoRaft | metrics::kPageRaft);
+  rows.With("node", node_->id())
+      .Gauges({"kiwi_raft_voided_records",
+               "Records that the cluster has ever voided, because they crashed or hung its nodes."},
+              [this](metrics::Samples& samples) { samples.Add({}, applier_->bans().voided()); });
+  if (!rows.in_info()) return;
+  rows.Field("encryption_key", storage::KeyName(keys_->current()));
+  rows.Field("encryption_keys_needed", storage::KeyNames(needed_keys()));
+  const auto stall = applier_->watch().stall().value_or(ApplyWatch::Stall());
+  rows.Field("slow_apply", stall.command);
+  rows.Field("slow_apply_ms", stall.ms);
+  rows.Field("bans", applier_->bans().ToString());
+  const auto checksum = keyspace_->checksum().history().samples.back();
+  rows.Field("checksum", fmt::format("index={},since={},value={}", checksum.index, checksum.since,
+                                     checksum.value));
 }
 
 }  // namespace kiwi::request

@@ -2,6 +2,7 @@
 // and checkpoints, the keyspace in memory, and the Raft node. It does no networking.
 #pragma once
 
+#include <array>
 #include <atomic>
 #include <cstdint>
 #include <functional>
@@ -24,6 +25,7 @@
 #include "keyspace/checkpoint.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/records.h"
+#include "metrics/report.h"
 #include "raft/core/storage.h"
 #include "raft/node/node.h"
 #include "raft/storage/durable_log.h"
@@ -141,6 +143,7 @@ class Engine {
   // Leaks the keyspace on purpose before the process exits, because freeing a large one key by key
   // would take seconds.
   void LeaveMemory();
+  void AddStats(metrics::Report& out);
 
  private:
   // The files that a kCorruption in OpenData refers to. kNone means that the disk returned what was
@@ -174,6 +177,13 @@ class Engine {
   Status ClearLossMarks();
   // Checks that all directories in use still exist. Any thread that may block can call this.
   Status CheckFolders() const;
+
+  // Counts the keys of all databases without waiting. A locked stripe counts as it did last time.
+  uint64_t CountKeys();
+  void AddKeyspaceStats(metrics::Report& out);
+  void AddPersistenceStats(metrics::Report& out);
+  void AddStorageStats(metrics::Report& out);
+  void AddApplyStats(metrics::Report& out);
 
   std::string dir_;
   const std::string log_path_;
@@ -228,6 +238,7 @@ class Engine {
   std::unique_ptr<datadir::DiskReserve> reserve_;  // Null if nothing is stored on disk.
   Mutex scrubber_mu_;  // Keeps StopScrubber from destroying the scrubber during ResealUsers.
   std::unique_ptr<datadir::Scrubber> scrubber_;  // Null if nothing is stored on disk.
+  std::array<std::atomic<uint64_t>, keyspace::kStripeCount> key_counts_{};  // See CountKeys.
   uint64_t applied_index_ = 0;
   raft::EntryTime entry_time_;  // The replicated clock of the loaded checkpoint.
 };

@@ -68,6 +68,8 @@ struct RequestPath {
         blocking(&keyspace, &blocked, &replica_waits, &dispatcher, &reads, &recorder,
                  &node.running_clock()) {}
 
+  void AddStats(const net::LoopPool& loops, metrics::Report& out);
+
   keyspace::Keyspace& keyspace;
   raft::Node& node;
   const commands::ServerView& server;

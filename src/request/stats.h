@@ -1,5 +1,4 @@
-// Keeps the counters of the server and of each command, for INFO, LATENCY HISTOGRAM and the
-// metrics.
+// Counts requests by command and by hash slot, and times their stages.
 //
 // A thread records only into its own block (metrics/thread_blocks.h), which takes about 2 ns per
 // command. Readers sum the blocks. A reset stores the sums and subtracts them from then on, so it
@@ -11,19 +10,91 @@
 #include <cstdint>
 #include <map>
 #include <memory>
+#include <span>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
+#include "base/hash.h"
 #include "base/mutex.h"
-#include "commands/core/diagnostics_view.h"
-#include "commands/core/info_stats.h"
 #include "metrics/histogram.h"
+#include "metrics/report.h"
 #include "metrics/thread_blocks.h"
-#include "request/slot_counters.h"
+#include "raft/node/proposal.h"
 #include "runtime/priority.h"
 
 namespace kiwi::request {
+
+// --- counters by hash slot, for CLUSTER SLOT-STATS ---
+
+// The commands that this node has run for its clients on one hash slot.
+struct SlotTraffic {
+  uint64_t cpu_ns = 0;
+  uint64_t bytes_in = 0;
+  uint64_t bytes_out = 0;
+};
+
+// The class is thread-safe. It allocates its 384 KB when first enabled, and keeps its counts while
+// disabled, as Valkey does.
+class SlotCounters {
+ public:
+  SlotCounters() = default;
+  ~SlotCounters() { delete table_.load(); }
+  SlotCounters(const SlotCounters&) = delete;
+  SlotCounters& operator=(const SlotCounters&) = delete;
+
+  void SetEnabled(bool on);
+  bool enabled() const { return enabled_.load(std::memory_order_relaxed); }
+
+  void Add(uint16_t slot, const SlotTraffic& traffic);
+  void Reset(uint16_t slot);
+  void ResetAll();
+  // Returns an element for each slot, or none while the counters are disabled.
+  std::vector<SlotTraffic> Read() const;
+
+ private:
+  struct Cell {
+    std::atomic<uint64_t> cpu_ns{0};
+    std::atomic<uint64_t> bytes_in{0};
+    std::atomic<uint64_t> bytes_out{0};
+  };
+  using Table = std::array<Cell, kSlotCount>;
+
+  std::atomic<bool> enabled_{false};
+  std::atomic<Table*> table_{nullptr};  // Owned; set once.
+};
+
+// --- counters of the server and of each command ---
+
+struct CommandStats {
+  int command_id = 0;
+  uint64_t calls = 0;
+  uint64_t nanoseconds = 0;
+  uint64_t rejected = 0;  // Refused before the call, for example for its arity or by an ACL.
+  uint64_t failed = 0;    // Calls that returned an error.
+};
+
+struct ErrorStats {
+  std::string code;  // For example "ERR" or "WRONGTYPE".
+  uint64_t count = 0;
+};
+
+struct CommandPercentiles {
+  int command_id = 0;
+  std::vector<std::pair<double, double>> us;  // Pairs of a percentage and its latency.
+};
+
+// The calls of one command by duration. A bucket includes all calls of at most `le_us`.
+struct CommandHistogram {
+  int command_id = 0;
+  uint64_t calls = 0;
+  struct Bucket {
+    uint64_t le_us = 0;
+    uint64_t cumulative_calls = 0;
+  };
+  std::vector<Bucket> buckets;  // Ascending. Buckets that add no call are omitted.
+};
 
 enum class Counter : uint8_t {
   kConnectionsReceived,
@@ -113,19 +184,20 @@ class Stats {
   StatsBlock& Local() { return blocks_.Local(); }  // Returns the block of the calling thread.
   SlotCounters& slots() { return slots_; }
 
-  // Totals since the last Reset. The SinceStart variants ignore resets, so they never decrease.
-  uint64_t Total(Counter counter) const;
+  // The ...SinceStart methods ignore resets, so they never decrease. The others count from Reset.
   uint64_t SinceStart(Counter counter) const;
   // Returns the commands that were called or rejected, ordered by id.
-  std::vector<commands::CommandStats> Commands() const;
-  std::vector<commands::CommandStats> CommandsSinceStart() const;
-  std::vector<commands::ErrorStats> ErrorsSinceStart() const;
-  std::vector<commands::ErrorStats> Errors() const;  // Ordered by error code.
-  std::vector<commands::CommandHistogram> Histograms() const;
+  std::vector<CommandStats> Commands() const;
+  std::vector<CommandStats> CommandsSinceStart() const;
+  std::vector<ErrorStats> ErrorsSinceStart() const;
+  std::vector<ErrorStats> Errors() const;  // Ordered by error code.
+  std::vector<CommandHistogram> Histograms() const;
   // Returns latencies of all commands that were called, at the percentages of
   // SetLatencyPercentiles.
-  std::vector<commands::CommandPercentiles> LatencyPercentiles() const;
-  void Reset();  // Implements CONFIG RESETSTAT.
+  std::vector<CommandPercentiles> LatencyPercentiles() const;
+  // Restarts the figures of commands, errors, slots and rates, for CONFIG RESETSTAT.
+  void Reset();
+  void AddStats(uint64_t node_id, metrics::Report& out) const;
 
   // Setters for the options latency-tracking and latency-tracking-info-percentiles.
   void SetLatencyTracking(bool on);
@@ -142,8 +214,8 @@ class Stats {
   struct Sums;
   Sums Sum() const;
   Sums SumSinceReset() const;
-  static std::vector<commands::ErrorStats> Told(const Sums& sums);
-  static std::vector<commands::CommandStats> CommandTotals(const Sums& sums);
+  static std::vector<ErrorStats> ErrorTotals(const Sums& sums);
+  static std::vector<CommandStats> CommandTotals(const Sums& sums);
   double Rate(size_t which) const;
 
   const int command_count_;
@@ -160,6 +232,109 @@ class Stats {
   std::array<std::array<double, kSamples>, kRates> rates_ KIWI_GUARDED_BY(mu_){};
   int64_t sampled_at_ns_ KIWI_GUARDED_BY(mu_) = 0;
   size_t next_sample_ KIWI_GUARDED_BY(mu_) = 0;
+};
+
+// --- stages ---
+//
+// Keeps histograms of the time that requests spend in each stage, by priority and by command.
+//
+//   parse    runs from the first look at the input until the batch is submitted to the channel.
+//   queue    ends when a thread runs the batch. It includes waiting for a full channel and for
+//            the confirmation of a linearizable read.
+//   propose  ends when the log entry is built or, on a follower, sent to the leader.
+//   fsync    ends when this node has synced the entry, or when it commits, if that is earlier.
+//   commit   ends when the entry is known to be committed.
+//   apply    ends when all replies are ready. For a pass without writes, this is its execution.
+//   reply    ends when the connection's loop has put the replies into the output buffer.
+//
+// One batch in sixteen is timed (request/tracing.h). Each of its commands counts once in each
+// stage. Passes that only read are also recorded by their ReadKind. The connection's loop records
+// the times in its own block.
+
+enum class Stage : uint8_t { kParse, kQueue, kPropose, kFsync, kCommit, kApply, kReply };
+inline constexpr size_t kStageCount = 7;
+inline constexpr std::array<std::string_view, kStageCount> kStageNames = {
+    "parse", "queue", "propose", "fsync", "commit", "apply", "reply"};
+
+// The consistency of a read. Linearizable reads are split by their proof of freshness.
+enum class ReadKind : uint8_t { kLease, kReadIndex, kBounded, kAny };
+inline constexpr size_t kReadKinds = 4;
+inline constexpr std::array<std::string_view, kReadKinds> kReadKindNames = {"lease", "read_index",
+                                                                            "bounded", "any"};
+
+// The timestamps of one pass, in Ticks. A timestamp is 0 if the pass skipped that stage.
+struct PassTimes {
+  bool sampled = false;
+  uint64_t begun = 0;  // The start of parsing. Only a batch's first pass sets it.
+  uint64_t submitted = 0;
+  uint64_t dequeued = 0;
+  uint64_t completed = 0;
+  raft::LogTimes log;
+
+  void NextPass() { begun = submitted = dequeued = completed = 0, log = {}; }
+};
+
+// The duration of each stage, or -1 for a skipped stage. The stages add up to the total.
+struct StageDurations {
+  std::array<int64_t, kStageCount> ns;
+  uint64_t total_ns = 0;
+};
+StageDurations MeasureStages(const PassTimes& times, uint64_t now);
+
+class StageBlock {
+ public:
+  explicit StageBlock(int command_count) : commands_(static_cast<size_t>(command_count)) {}
+
+  struct CommandCount {
+    int command_id = 0;
+    uint32_t count = 0;
+  };
+  void Record(runtime::Priority priority, const StageDurations& stages,
+              std::span<const CommandCount> commands);
+  void RecordReads(ReadKind kind, const StageDurations& stages) {
+    reads_[static_cast<size_t>(kind)].Record(stages.total_ns);
+  }
+
+ private:
+  friend class StageStats;
+  using Cell = metrics::HistogramCell<metrics::CoarseBuckets>;
+  using Cells = std::array<Cell, kStageCount>;
+
+  std::array<Cells, runtime::kPriorityCount> batches_;
+  std::array<Cell, runtime::kPriorityCount> totals_;
+  std::array<Cell, kReadKinds> reads_;
+  // Indexed by command id, and allocated on first use.
+  std::vector<std::atomic<Cells*>> commands_;
+  std::vector<std::unique_ptr<Cells>> owned_;
+};
+
+// The class is thread-safe.
+class StageStats {
+ public:
+  explicit StageStats(int command_count)
+      : command_count_(command_count),
+        blocks_([command_count] { return std::make_unique<StageBlock>(command_count); }) {}
+
+  // Applies the option metrics.stages. While it is off, no batch is sampled.
+  void SetEnabled(bool on) { enabled_.store(on, std::memory_order_relaxed); }
+  bool enabled() const { return enabled_.load(std::memory_order_relaxed); }
+  StageBlock& Local() { return blocks_.Local(); }  // Returns the block of the calling thread.
+
+  using Sums = std::array<metrics::HistogramSum, kStageCount>;
+  struct Totals {
+    std::array<Sums, runtime::kPriorityCount> batches;
+    std::array<metrics::HistogramSum, runtime::kPriorityCount> totals;
+    std::vector<Sums> commands;  // Indexed by command id. Unused commands have empty sums.
+  };
+  Totals Sum() const;
+  using Reads = std::array<metrics::HistogramSum, kReadKinds>;
+  Reads SumReads() const;
+  void AddStats(uint64_t node_id, metrics::Report& out) const;
+
+ private:
+  const int command_count_;
+  std::atomic<bool> enabled_{true};
+  metrics::ThreadBlocks<StageBlock> blocks_;
 };
 
 }  // namespace kiwi::request

@@ -13,7 +13,7 @@
 #include "base/clock.h"
 #include "base/trace.h"
 #include "request/batch.h"
-#include "request/stage_stats.h"
+#include "request/stats.h"
 
 namespace kiwi::request {
 

@@ -14,7 +14,7 @@
 #include "base/random.h"
 #include "commands/core/args.h"
 #include "commands/core/client_info.h"
-#include "commands/core/info_writer.h"
+#include "metrics/report.h"
 #include "sentinel/commands.h"
 
 namespace kiwi::sentinel {
@@ -49,16 +49,14 @@ bool WantsSection(commands::Args args, std::string_view section) {
          });
 }
 
-void WriteSentinelSection(const commands::ClusterState& cluster, commands::InfoWriter& out) {
+void AddSentinelStats(const commands::ClusterState& cluster, const metrics::Rows& out) {
   const commands::ClusterNode* const leader = cluster.leader();
   const bool known = leader != nullptr && leader->reachable();
-  out.Section("Sentinel");
   out.Field("sentinel_masters", known ? 1 : 0);
-  out.Field("sentinel_tilt", 0);
-  out.Field("sentinel_tilt_since_seconds", -1);
-  out.Field("sentinel_running_scripts", 0);
-  out.Field("sentinel_scripts_queue_length", 0);
-  out.Field("sentinel_simulate_failure_flags", 0);
+  out.Constant("sentinel_tilt", 0);
+  out.Constant("sentinel_tilt_since_seconds", -1);
+  out.Zeros({"sentinel_running_scripts", "sentinel_scripts_queue_length",
+             "sentinel_simulate_failure_flags"});
   if (!known) return;
   out.Field("master0", fmt::format("name={},status={},address={}:{},slaves={},sentinels={}",
                                    cluster.sentinel_name,
@@ -256,17 +254,19 @@ void SentinelSession::ClientSetName(Args args, Reply& reply) {
 }
 
 void SentinelSession::Info(Args args, Reply& reply) {
-  commands::InfoWriter out;
-  if (WantsSection(args, "server")) {
-    out.Section("Server");
-    out.Field("redis_version", kRedisVersion);
-    out.Field("redis_mode", "sentinel");
-    out.Field("kiwi_version", kKiwiVersion);
-    out.Field("run_id", identity_->run_id);
-    out.Field("tcp_port", port());
-  }
-  if (WantsSection(args, "sentinel")) WriteSentinelSection(Describe(), out);
-  reply.Verbatim(out.Take());
+  metrics::Sections wanted = 0;
+  if (WantsSection(args, "server")) wanted |= metrics::kInfoServer;
+  if (WantsSection(args, "sentinel")) wanted |= metrics::kInfoSentinel;
+  metrics::Report report(wanted);
+  const metrics::Rows server(report, metrics::kInfoServer);
+  server.Field("redis_version", kRedisVersion);
+  server.Field("redis_mode", "sentinel");
+  server.Field("kiwi_version", kKiwiVersion);
+  server.Field("run_id", identity_->run_id);
+  server.Field("tcp_port", port());
+  if (const metrics::Rows rows(report, metrics::kInfoSentinel); rows)
+    AddSentinelStats(Describe(), rows);
+  reply.Verbatim(report.InfoText());
 }
 
 void SentinelSession::Role(Args, Reply& reply) {

@@ -12,13 +12,13 @@
 #include "base/numbers.h"
 #include "base/text.h"
 #include "commands/core/args.h"
-#include "commands/core/diagnostics_view.h"
 #include "commands/core/redact.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "config/config.h"
 #include "keyspace/slot_states.h"
+#include "metrics/report.h"
 #include "request/thread_state.h"
 #include "server/components.h"
 
@@ -84,7 +84,8 @@ void ConfigSet(Context& ctx) {
 }
 
 void ResetStat(Context& ctx) {
-  ctx.server->diagnostics->ResetStats();
+  ctx.server->counters->Reset();
+  ctx.server->statistics->Reset();
   ctx.reply.Ok();
 }
 

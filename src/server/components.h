@@ -5,6 +5,7 @@
 #include <memory>
 
 #include "backup/backup.h"
+#include "base/random.h"
 #include "commands/core/server_view.h"
 #include "connection/client_registry.h"
 #include "connection/client_settings.h"
@@ -23,7 +24,6 @@
 #include "request/dispatcher.h"
 #include "request/engine.h"
 #include "request/request_path.h"
-#include "request/stage_stats.h"
 #include "request/stats.h"
 #include "runtime/priority_channel.h"
 #include "runtime/worker_pool.h"
@@ -37,13 +37,7 @@
 #include "server/pool_autoscaler.h"
 #include "server/settings/cluster_settings.h"
 #include "server/settings/cluster_users.h"
-#include "server/stats/command_log.h"
-#include "server/stats/key_counter.h"
-#include "server/stats/latency.h"
-#include "server/stats/memory_peak.h"
-#include "server/stats/metrics_service.h"
-#include "server/stats/slow_call_recorder.h"
-#include "server/stats/stall_watch.h"
+#include "stats/services.h"
 
 namespace kiwi::server {
 
@@ -56,7 +50,7 @@ struct ProcessHooks {
   Faults* faults = nullptr;  // It is null unless fault injection is enabled.
 };
 
-// Only code that spans all components takes this struct: the settings, INFO and the metrics. Every
+// Only code that spans all components takes this struct: the settings and the statistics. Every
 // other class gets just its own collaborators.
 //
 // The members are constructed from top to bottom. A constructor may store a pointer to a later
@@ -67,6 +61,8 @@ struct Components {
              config::Config* config, Clock* node_clock, ProcessHooks process);
 
   membership::LocalNode local_node();
+  // Adds the statistics of all components (statistics.cc). Any thread may call it.
+  void AddStats(metrics::Report& out);
 
   const ServerOptions options;
   Clock* const clock;
@@ -80,21 +76,16 @@ struct Components {
   acl::AclUsers users;
   acl::AuditLog audit;
   ClusterUsers cluster_users;
+  const std::string run_id = RandomId();
   int64_t started_unix_ms = 0;
   int64_t started_ns = 0;  // Server::Start sets both times. This one is monotonic.
 
   request::Stats stats;
   request::StageStats stages;
-  CommandLogs command_logs;
-  LatencyMonitor latency;
-  MemoryPeak memory_peak;
-  KeyCounter key_counter;
-  StallWatch stall_watch;
   connection::ClientRegistry registry;
   runtime::PriorityChannel channel;
   runtime::WorkerPool workers;
   request::RequestPath path;
-  SlowCallRecorder slow_calls;
   pubsub::Pubsub pubsub;
   pubsub::Tracking tracking;
   replication::ReplicationFeed feed;
@@ -112,7 +103,7 @@ struct Components {
   replication::DataFileMaker data_files;
   membership::Services membership;
   metrics::OtlpExporter span_exporter;
-  MetricsService metrics;
+  stats::Services monitoring;
   ApplyDispatcher apply_dispatcher;
 
   DebugPauses debug;

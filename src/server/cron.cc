@@ -27,7 +27,7 @@ void Cron::Attach(net::Loop& loop) {
 
 void Cron::Tick() {
   parts_.path.reads.SetAccessSecond(parts_.engine->node().running_clock().WallMs() / 1000);
-  parts_.stall_watch.Look(parts_.clock->WallMs() / 1000);
+  parts_.monitoring.stall_watch.Tick(parts_.clock->WallMs() / 1000);
   if (const uint64_t limit = parts_.path.memory.limit_bytes(); limit != 0)
     parts_.path.memory.budget().Measure(limit);
   const int64_t now_ms = parts_.clock->MonotonicNs() / 1'000'000;
@@ -52,7 +52,7 @@ void Cron::Housekeeping(int64_t now_ms) {
   parts_.stats.Sample(parts_.clock->MonotonicNs());
   if (now_ms - memory_noted_ms_ >= kMemoryMs) {
     memory_noted_ms_ = now_ms;
-    parts_.memory_peak.Record(memory::ReadAllocator().allocated);
+    parts_.monitoring.memory.RecordPeak(memory::ReadAllocator().allocated);
   }
   parts_.tracking.Maintain();
   parts_.client_evictor.RunCycle();

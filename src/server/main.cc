@@ -36,7 +36,7 @@
 #include "server/settings/settings_check.h"
 #include "server/settings/settings_cluster.h"
 #include "server/settings/settings_tls.h"
-#include "server/stats/loading_endpoint.h"
+#include "stats/metrics_service.h"
 #include "storage/fs/filesystem.h"
 
 // Read by jemalloc at start: free pages go back to the system after a second, by a thread of its
@@ -212,8 +212,13 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   if (const Status s = LoadKeys(config, &options); !s.ok()) return Fail(s);
   if (const Status s = ReserveDescriptors(&config, &options); !s.ok()) return Fail(s);
   if (const Status s = script::ReserveApplyInterpreter(); !s.ok()) return Fail(s);
-  LoadingEndpoint loading;
-  if (const Status s = loading.Start(config, options); !s.ok()) return Fail(s);
+  // The server's own certificates are checked against the node's host name, which is known only after loading.
+  const ServerOptions without_cluster;
+  if (options.metrics.http.port != 0 && options.metrics.http.behind_gateway) {
+    if (const Status s = ConfigureTls(config, without_cluster); !s.ok()) return Fail(s);
+  }
+  stats::LoadingEndpoint loading;
+  if (const Status s = loading.Start(options.metrics, without_cluster.tls); !s.ok()) return Fail(s);
   std::unique_ptr<Faults> faults;
   if (config.Get<"fault.enabled">()) {
     faults = std::make_unique<Faults>(&SystemClock(),

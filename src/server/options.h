@@ -18,7 +18,7 @@
 #include "runtime/priority_channel.h"
 #include "server/acceptor.h"
 #include "server/pool_autoscaler.h"
-#include "server/stats/metrics_service.h"
+#include "stats/metrics_service.h"
 #include "tls/store.h"
 
 namespace kiwi::server {
@@ -44,7 +44,7 @@ struct ServerOptions {
   net::LoopOptions loop = {.spin_us = 10};
   runtime::ChannelOptions channel;
   AutoscalerOptions autoscaler;
-  MetricsOptions metrics;
+  stats::MetricsOptions metrics;
   metrics::TracingOptions tracing;
   request::BreakerSettings breaker;
   connection::DebugAccess debug_access = connection::DebugAccess::kNo;

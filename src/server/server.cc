@@ -48,10 +48,7 @@ void AwaitQuiet(Components& parts, int64_t deadline_ns) {
 
 Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> engine,
                config::Config* config, Clock* clock, const ProcessHooks& hooks)
-    : parts_(options, std::move(engine), config, clock, hooks),
-      info_(&parts_, config),
-      diagnostics_(&info_, &parts_.stats, &parts_.command_logs, &parts_.latency) {
-  parts_.view.diagnostics = &diagnostics_;
+    : parts_(options, std::move(engine), config, clock, hooks) {
   parts_.view.load_users = [this, config]() -> Status {
     KIWI_RETURN_IF_ERROR(LoadAclFile(*config, parts_.users, *parts_.engine));
     parts_.cluster_users.NoteFilesInForce(config->Get<"requirepass">());
@@ -156,7 +153,8 @@ Status Server::StartComponents() {
   parts_.settings.ApplyFileIfAlone();
   parts_.cluster_users.ApplyFileIfAlone();
   parts_.hooks.loaded();
-  KIWI_RETURN_IF_ERROR(parts_.metrics.Start());  // Metrics are up before the first reply.
+  KIWI_RETURN_IF_ERROR(
+      parts_.monitoring.metrics.Start());  // Metrics are up before the first reply.
   KIWI_RETURN_IF_ERROR(parts_.loops.Start(pools.network.min));
   return parts_.autoscaler.Start({.loops = &parts_.loops,
                                   .workers = &parts_.workers,
@@ -178,7 +176,7 @@ void Server::Stop() {
   if (parts_.cluster) parts_.cluster->Interrupt();
   if (sharding_) sharding_->Stop();
   parts_.engine->snapshots().CancelStaging();
-  parts_.metrics.Stop();
+  parts_.monitoring.metrics.Stop();
   parts_.autoscaler.Stop();
   parts_.backups.key_watch.Stop();
   parts_.acceptor.Close();

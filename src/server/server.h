@@ -9,8 +9,6 @@
 #include "base/mutex.h"
 #include "config/config.h"
 #include "server/components.h"
-#include "server/stats/diagnostics.h"
-#include "server/stats/info_collector.h"
 
 namespace kiwi::shard {
 class RefusingBus;
@@ -48,8 +46,6 @@ class Server {
 
   Components parts_;
 
-  InfoCollector info_;
-  Diagnostics diagnostics_;
   std::unique_ptr<shard::Sharding> sharding_;  // Null on a node that cannot be part of a shard.
   std::unique_ptr<shard::RefusingBus> no_sharding_;
 

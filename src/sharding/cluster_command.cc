@@ -16,13 +16,13 @@
 #include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/deferred_reply.h"
-#include "commands/core/diagnostics_view.h"
 #include "commands/core/operator_commands.h"
 #include "commands/core/scan_options.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "keyspace/slot_states.h"
+#include "request/stats.h"
 #include "scripting/script_call.h"
 #include "shard/log/shard_state.h"
 #include "sharding/directory/directory_service.h"
@@ -267,6 +267,7 @@ constexpr SlotMetric kSlotMetrics[] = {{"key-count", &SlotUsage::keys},
                                        {"network-bytes-in", &SlotUsage::bytes_in},
                                        {"network-bytes-out", &SlotUsage::bytes_out}};
 
+using request::SlotTraffic;
 // One element for each slot. Empty if cluster-slot-stats-enabled is off.
 using TrafficTable = std::vector<SlotTraffic>;
 
@@ -322,13 +323,13 @@ void ReplyStatsOfRange(Context& ctx) {
     return ctx.reply.Error("ERR Start slot number " + std::to_string(first) +
                            " is greater than end slot number " + std::to_string(last));
   }
-  const TrafficTable traffic = ctx.server->diagnostics->TrafficBySlot();
+  const TrafficTable traffic = ctx.server->counters->slots().Read();
   WriteSlotUsages(MeasureSlots(ctx, traffic, first, last), AvailableMetrics(traffic), ctx.reply);
 }
 
 // CLUSTER SLOT-STATS ORDERBY <metric> [LIMIT <count>] [ASC|DESC]
 void ReplyOrderedStats(Context& ctx) {
-  const TrafficTable traffic = ctx.server->diagnostics->TrafficBySlot();
+  const TrafficTable traffic = ctx.server->counters->slots().Read();
   const std::span<const SlotMetric> metrics = AvailableMetrics(traffic);
   const auto metric = std::ranges::find_if(
       metrics, [&](const SlotMetric& m) { return EqualsIgnoreCase(ctx.args[3], m.name); });

@@ -183,4 +183,200 @@ LocalShard Sharding::local() {
           .serving = &serving_};
 }
 
+// --- statistics ---
+
+namespace {
+
+constexpr std::pair<Phase, std::string_view> kRunningPhases[] = {
+    {Phase::kQueued, "queued"}, {Phase::kCopying, "copying"},     {Phase::kFrozen, "frozen"},
+    {Phase::kReady, "ready"},   {Phase::kCommitted, "committed"}, {Phase::kAborting, "aborting"},
+};
+
+// A shard that was removed has an empty summary.
+ShardSummary OwnSummary(const KnownShards& known) {
+  const auto own = std::ranges::find(known.summaries, known.state->id, &ShardSummary::id);
+  return own == known.summaries.end() ? ShardSummary() : *own;
+}
+
+std::vector<const Migration*> MigrationsIn(const ShardState& state, Phase phase) {
+  std::vector<const Migration*> found;
+  for (const auto* list : {&state.exports, &state.imports}) {
+    for (const Migration& migration : *list) {
+      if (migration.phase == phase) found.push_back(&migration);
+    }
+  }
+  return found;
+}
+
+void AddMigrationStats(const ShardFigures& figures, const metrics::Rows& rows) {
+  size_t running = 0;
+  for (const auto& [phase, name] : kRunningPhases) {
+    const size_t count = MigrationsIn(*figures.known.state, phase).size();
+    running += count;
+    rows.With("phase", name)
+        .Gauge({"kiwi_shard_migrations_running",
+                "Migrations from or to the shard that are queued, copying, frozen, ready, "
+                "committed or aborting."},
+               count);
+  }
+  rows.Field("migrations_running", running);
+  const MigrationStats& totals = figures.migrations;
+  constexpr metrics::Metric kEnded = {
+      "kiwi_shard_migrations_total",
+      "Migrations that this node has committed or aborted as the source's leader."};
+  rows.With("result", "committed").Counter("migrations_committed", kEnded, totals.committed);
+  rows.With("result", "aborted").Counter("migrations_aborted", kEnded, totals.aborted);
+  rows.Counter("migration_keys",
+               {"kiwi_shard_migration_keys_total",
+                "Keys that this node has sent to other shards, including repeats."},
+               totals.keys_sent);
+  rows.Counter("migration_bytes",
+               {"kiwi_shard_migration_bytes_total",
+                "Bytes of keys and values that this node has sent to other shards."},
+               totals.bytes_sent);
+  rows.Gauge("migration_wait_us",
+             {"kiwi_shard_migration_wait_seconds",
+              "Time for which this node's last migration held the commands for its slots.",
+              metrics::kFromUs},
+             totals.last_wait_us);
+}
+
+void AddOwnShardStats(const ShardFigures& figures, const metrics::Rows& unlabelled) {
+  const KnownShards& known = figures.known;
+  const ShardState& state = *known.state;
+  const ShardSummary own = OwnSummary(known);
+  const metrics::Rows rows = unlabelled.With("sharded_cluster", std::to_string(known.cluster_id))
+                                 .With("shard", state.id, "shard_");
+  rows.Field("id", state.id);
+  rows.Gauge(
+      {"kiwi_shard_info", "Always 1; the labels name the sharded cluster and this node's shard."},
+      1);
+  rows.Gauge("slots", {"kiwi_shard_slots", "Slots that the shard owns."}, state.owned.size());
+  rows.Gauge("garbage_slots",
+             {"kiwi_shard_garbage_slots",
+              "Slots that the shard does not own, and whose keys it is deleting."},
+             state.garbage.size());
+  rows.Gauge({"kiwi_shard_keys", "Keys of the shard, as its leader last reported them."}, own.keys);
+  rows.Gauge(
+      {"kiwi_shard_bytes", "Memory of the shard's keyspace, as its leader last reported it."},
+      own.bytes);
+  rows.Gauge("health_score",
+             {"kiwi_shard_health_score",
+              "Health of this node, from 0 to 100; SHARD HEALTH gives the reason."},
+             figures.score);
+  rows.Gauge("known_shards",
+             {"kiwi_shard_known_shards", "Shards in this node's copy of the directory."},
+             known.summaries.size());
+  rows.Gauge("failed_shards",
+             {"kiwi_shard_failed_shards",
+              "Shards of whose leader this node has had no news for some seconds."},
+             std::ranges::count(known.summaries, false, &ShardSummary::ok));
+  rows.Gauges({"kiwi_shard_failed", "Always 1 for each shard that counts as failed on this node."},
+              [&](metrics::Samples& samples) {
+                for (const ShardSummary& summary : known.summaries) {
+                  if (!summary.ok) samples.Add({{"failed", std::to_string(summary.id)}}, 1);
+                }
+              });
+  rows.Gauge("directory_version",
+             {"kiwi_shard_directory_version", "Version of this node's copy of the directory."},
+             state.directory.version);
+  rows.Gauge("directory_silence_ms",
+             {"kiwi_shard_directory_silence_seconds",
+              "Time since the leader of shard 1 last answered this node.", metrics::kFromMs},
+             figures.first_shard_silence_ms);
+  rows.Gauge("shared_version",
+             {"kiwi_shard_shared_version",
+              "Version of the users, functions and settings on this node; shard 1 has the newest."},
+             figures.shared_version);
+  AddMigrationStats(figures, rows);
+  rows.Gauge("balancer_enabled",
+             {"kiwi_shard_balancer_enabled", "1 while the balancer carries out its plans."},
+             state.directory.balancing);
+  rows.Counters({"kiwi_shard_balancer_actions_total",
+                 "Actions of the balancer that succeeded or failed while this node led shard 1."},
+                [&](metrics::Samples& samples) {
+                  for (const ActionCount& count : figures.actions) {
+                    samples.Add({{"action", count.action}, {"result", "succeeded"}},
+                                count.succeeded);
+                    samples.Add({{"action", count.action}, {"result", "failed"}}, count.failed);
+                  }
+                });
+}
+
+void AddShardOverview(const ShardInfo& info, const ShardSummary& summary, const SlotSet& slots,
+                      const metrics::Rows& rows) {
+  const std::string_view state = !summary.ok ? "failed" : info.draining ? "draining" : "ok";
+  rows.With("state", state)
+      .With("ranges", slots.ToString())
+      .Gauge({"kiwi_overview_slots", "Slots of each shard."}, slots.size());
+  rows.Gauge({"kiwi_overview_keys", "Keys of each shard."}, summary.keys);
+  rows.Gauge({"kiwi_overview_bytes", "Memory of each shard's keyspace."}, summary.bytes);
+  rows.Gauge({"kiwi_overview_migrating", "1 while a shard takes part in a migration."},
+             summary.migrating);
+  rows.Gauges({"kiwi_overview_node", "Always 1 for each node."}, [&](metrics::Samples& samples) {
+    for (const NodeInfo& member : info.nodes) {
+      std::string_view role = member.voter ? "voter" : "learner";
+      if (summary.ok && summary.leader == member.id) role = "leader";
+      if (std::ranges::count(summary.failed, member.id) != 0) role = "failed";
+      samples.Add({{"node", std::to_string(member.id)},
+                   {"role", role},
+                   {"address", member.address.ToString()}},
+                  1);
+    }
+  });
+}
+
+// Describes all shards and their nodes, for the status page. Prometheus does not get these samples,
+// because their total would grow with the square of the number of nodes.
+void AddOverview(const KnownShards& known, const std::vector<NodeHealth>& healths,
+                 const metrics::Rows& rows) {
+  AddShardOverview({}, {}, {}, rows.If(false));  // Names the families if there is no shard.
+  const Directory& directory = known.state->directory;
+  for (size_t i = 0; i < directory.shards.size(); ++i) {
+    const ShardInfo& info = directory.shards[i];
+    AddShardOverview(info, known.summaries[i], directory.slots.SlotsOf(info.id),
+                     rows.With("shard", info.id));
+  }
+  rows.Gauges({"kiwi_overview_migration_slots",
+               "Slots of each running migration from or to this node's shard."},
+              [&](metrics::Samples& samples) {
+                for (const auto& [phase, name] : kRunningPhases) {
+                  for (const Migration* migration : MigrationsIn(*known.state, phase)) {
+                    samples.Add({{"source", std::to_string(migration->source)},
+                                 {"number", std::to_string(migration->number)},
+                                 {"target", std::to_string(migration->target)},
+                                 {"phase", name}},
+                                migration->slots.size());
+                  }
+                }
+              });
+  rows.Gauges(
+      {"kiwi_overview_health_score", "Health of each node, while the leader of shard 1 answers."},
+      [&](metrics::Samples& samples) {
+        for (const NodeHealth& health : healths) {
+          samples.Add({{"shard", std::to_string(health.shard)},
+                       {"node", std::to_string(health.node)},
+                       {"reason", health.reason}},
+                      health.score);
+        }
+      });
+}
+
+}  // namespace
+
+void AddShardStats(Sharding* sharding, metrics::Report& out) {
+  const bool sharded = sharding != nullptr && sharding->sharded();
+  const metrics::Rows rows =
+      metrics::Rows(out, metrics::kInfoRaft | metrics::kPageShard).If(sharded);
+  const metrics::Rows overview(out, metrics::kPageOverview);
+  // A node without shards names the families, but has no fields and no samples.
+  if (!overview && !(sharded ? static_cast<bool>(rows) : rows.in_metrics())) return;
+  ShardFigures figures = sharded ? sharding->ReadFigures() : ShardFigures();
+  if (!sharded) figures.known.state = std::make_shared<ShardState>();
+  AddOwnShardStats(figures, rows);
+  if (overview)
+    AddOverview(figures.known, sharded ? sharding->RecentHealth() : std::vector<NodeHealth>(),
+                overview);
+}
+
 }  // namespace kiwi::shard

@@ -82,6 +82,9 @@ class Sharding {
   CheckInService check_in_;  // Comes last, because its threads use all other fields.
 };
 
+// Adds the statistics of the sharded cluster. `sharding` may be null. Any thread; never waits.
+void AddShardStats(Sharding* sharding, metrics::Report& out);
+
 }  // namespace kiwi::shard
 
 namespace kiwi::commands {

@@ -11,7 +11,6 @@
 #include "base/clock.h"
 #include "metrics/histogram.h"
 #include "metrics/thread_blocks.h"
-#include "request/stage_stats.h"
 #include "request/stats.h"
 
 namespace kiwi::server {

@@ -33,18 +33,26 @@ class ClientRegistry;
 namespace membership {
 struct Services;
 }
+namespace metrics {
+class History;
+class Registry;
+}  // namespace metrics
 namespace replication {
 class DataFileMaker;
 }
 namespace request {
 struct RequestPath;
-}
+class Stats;
+}  // namespace request
 namespace server {
 struct Components;
 class Faults;
 }  // namespace server
 namespace shard {
 class Sharding;
+}
+namespace stats {
+struct Services;
 }
 namespace tls {
 class Store;
@@ -54,7 +62,6 @@ class Store;
 
 namespace kiwi::commands {
 
-class DiagnosticsView;
 class PubsubView;
 
 // The replicated data, for commands that declare no keys, such as DEBUG DIGEST and ACL SETUSER. Implementations are
@@ -121,12 +128,15 @@ struct ServerView {
   shard::Sharding* sharding = nullptr;  // Null on a node that cannot be part of a shard.
   server::Faults* faults = nullptr;     // Null unless fault.enabled was set at startup.
   server::Components* components = nullptr;
+  request::Stats* counters = nullptr;
+  metrics::Registry* statistics = nullptr;
+  const metrics::History* history = nullptr;
+  stats::Services* monitoring = nullptr;
 
   // For the lower folders, which may not include the implementations.
   KeyspaceView* keyspace = nullptr;
   PubsubView* pubsub = nullptr;
   SharedView* shared = nullptr;  // Null if `sharding` is.
-  DiagnosticsView* diagnostics = nullptr;
   std::function<ClusterState()> describe_cluster = {};
   std::function<void()> before_deferred_reply = {};  // Blocks during DEBUG PAUSE-READS.
   // ACL LOAD and ACL SAVE. Their error messages are meant for the client.

@@ -1,5 +1,8 @@
 #include "raft/node/node.h"
 
+#include <spdlog/fmt/fmt.h>
+#include <spdlog/fmt/ranges.h>
+
 #include <chrono>
 
 #include "base/log.h"
@@ -216,6 +219,172 @@ NodeStatus Node::GetStatus() const {
   status.checkpoint_ok = checkpoints.ok;
   status.last_checkpoint_unix_ms = checkpoints.last_unix_ms;
   return status;
+}
+
+// --- statistics ---
+
+namespace {
+
+constexpr std::pair<Role, std::string_view> kRoleLabels[] = {{Role::kFollower, "follower"},
+                                                             {Role::kPreCandidate, "pre-candidate"},
+                                                             {Role::kCandidate, "candidate"},
+                                                             {Role::kLeader, "leader"}};
+
+void AddLogStats(const NodeStatus& status, const metrics::Rows& rows) {
+  rows.Field("node_id", status.id);
+  for (const auto& [role, name] : kRoleLabels) {
+    if (role == status.role) rows.Field("role", name);
+    rows.With("role", name)
+        .Gauge({"kiwi_raft_role", "1 for the node's current role, 0 for the others."},
+               role == status.role);
+  }
+  rows.Gauge("leader_id", {"kiwi_raft_leader", "Node id of the leader; 0 if none is known."},
+             status.leader);
+  rows.Gauge("term", {"kiwi_raft_term", "Current term."}, status.term);
+  rows.Gauge("first_index", {"kiwi_raft_log_first_index", "Index of the first entry in the log."},
+             status.first_index);
+  rows.Gauge("last_index", {"kiwi_raft_log_last_index", "Index of the last entry in the log."},
+             status.last_index);
+  rows.Gauge("commit_index",
+             {"kiwi_raft_commit_index",
+              "Index of the last entry known to be committed; its rate is the commit rate."},
+             status.commit_index);
+  rows.Gauge(
+      "applied_index",
+      {"kiwi_raft_applied_index", "Index of the last applied entry; its rate is the apply rate."},
+      status.applied_index);
+  rows.Gauge("snapshot_index",
+             {"kiwi_raft_snapshot_index", "Index of the last durable checkpoint."},
+             status.snapshot_index);
+  rows.Gauge("log_bytes", {"kiwi_raft_log_bytes", "Size of the log."}, status.log_bytes);
+  rows.Counter("entries_proposed",
+               {"kiwi_raft_entries_proposed_total", "Entries created from clients' writes."},
+               status.entries_proposed);
+  rows.Counter("log_writes", {"kiwi_raft_log_writes_total", "Batches written to the log."},
+               status.log_writes);
+  rows.Counter("log_syncs",
+               {"kiwi_raft_log_syncs_total", "Syncs of the log, with or without a write."},
+               status.log_syncs);
+  rows.Gauge("proposals_waiting",
+             {"kiwi_raft_proposals_waiting", "Proposals waiting to become part of an entry."},
+             status.proposals_waiting);
+  rows.Gauge({"kiwi_raft_forwarded_bytes", "Size of the writes being forwarded to the leader."},
+             status.forwarded_bytes);
+  rows.Field("voters", fmt::format("{}", fmt::join(status.membership.voters, ",")));
+  rows.Field("learners", fmt::format("{}", fmt::join(status.membership.learners, ",")));
+  rows.Field("feature_level", status.membership.FeatureLevel());
+}
+
+void AddDiskStats(const NodeStatus& status, const metrics::Rows& rows) {
+  rows.Counter("checkpoints", {"kiwi_raft_checkpoints_total", "Checkpoints that became durable."},
+               status.checkpoints);
+  rows.Field("checkpoint_running", status.checkpoint_running ? "yes" : "no");
+  rows.Gauge({"kiwi_raft_checkpoint_running", "1 while a checkpoint is being written."},
+             status.checkpoint_running);
+  rows.Field("checkpoint_ok", status.checkpoint_ok ? "yes" : "no");
+  rows.Gauge({"kiwi_raft_checkpoint_ok", "0 if the last checkpoint failed."}, status.checkpoint_ok);
+  rows.Field("storage_error", status.storage_error);
+  rows.Gauge({"kiwi_raft_storage_ok", "0 while the log cannot be written."},
+             status.storage_error.empty());
+  rows.Gauge(
+      {"kiwi_raft_log_diverged", "1 while the node keeps committed entries that the leader lacks."},
+      status.diverged);
+  rows.Gauge(
+      {"kiwi_raft_stuck",
+       "1 while the node applies no commands because of a record in which it crashes or hangs."},
+      status.stuck);
+  rows.Gauge(
+      "repairing",
+      {"kiwi_raft_repairing",
+       "1 while the node has a damaged file, or may have lost data and therefore does not vote."},
+      status.repairing);
+  rows.Counter("damage_found",
+               {"kiwi_raft_damage_found_total",
+                "Times that damage was found in the data directory, at the start or since."},
+               status.damage_found);
+  rows.Counter("scrubs",
+               {"kiwi_raft_scrubs_total",
+                "Passes in which the log and the checkpoint were read from the disk and checked."},
+               status.scrubs);
+}
+
+void AddConsensusStats(const ClusterStats& stats, const metrics::Rows& rows) {
+  rows.Histogram({"kiwi_raft_log_sync_seconds", "Time to write to the log and sync it."},
+                 stats.sync);
+  rows.Histogram({"kiwi_raft_commit_seconds",
+                  "Time from creating an entry to its commit, on the leader; sampled."},
+                 stats.commit);
+  rows.Histogram({"kiwi_raft_apply_seconds", "Time to apply one entry."}, stats.apply);
+  rows.Counter({"kiwi_raft_elections_total", "Elections started by this node."},
+               stats.elections_begun);
+  rows.Counter({"kiwi_raft_elections_won_total", "Elections won by this node."},
+               stats.elections_won);
+  rows.Counter({"kiwi_raft_leader_changes_total", "Times that this node learned of a new leader."},
+               stats.leader_changes);
+  rows.Histogram(
+      {"kiwi_raft_leaderless_seconds",
+       "Duration of each period without a leader, from the last contact with the old one."},
+      stats.leaderless);
+  rows.Counters(
+      {"kiwi_raft_votes_total", "Replies of this node to vote requests, including pre-votes."},
+      [&](metrics::Samples& samples) {
+        samples.Add({{"answer", "granted"}}, stats.votes_granted);
+        samples.Add({{"answer", "refused"}}, stats.votes_refused);
+      });
+  rows.Counters({"kiwi_raft_votes_received_total",
+                 "Replies to this node's vote requests, including pre-votes."},
+                [&](metrics::Samples& samples) {
+                  samples.Add({{"answer", "granted"}}, stats.votes_received);
+                  samples.Add({{"answer", "refused"}}, stats.refusals_received);
+                });
+  rows.Counters({"kiwi_raft_messages_total", "Raft messages between nodes."},
+                [&](metrics::Samples& samples) {
+                  for (size_t i = 1; i < kMessageTypes; ++i) {
+                    const std::string_view type = MessageTypeName(static_cast<MessageType>(i));
+                    if (stats.sent[i] > 0)
+                      samples.Add({{"type", type}, {"direction", "out"}}, stats.sent[i]);
+                    if (stats.received[i] > 0)
+                      samples.Add({{"type", type}, {"direction", "in"}}, stats.received[i]);
+                  }
+                });
+  rows.Histograms({"kiwi_raft_peer_replication_seconds",
+                   "Time from creating an entry until a peer acknowledges it; on the leader."},
+                  [&](metrics::Samples& samples) {
+                    for (const auto& [peer, times] : stats.replication)
+                      samples.Add({{"peer", std::to_string(peer)}}, times);
+                  });
+}
+
+std::string_view FsyncModeName(FsyncMode mode) {
+  if (mode == FsyncMode::kAlways) return "always";
+  return mode == FsyncMode::kEverysec ? "everysec" : "no";
+}
+
+}  // namespace
+
+void Node::AddStats(int64_t started_unix_ms, metrics::Report& out) {
+  const metrics::Rows persistence(out, metrics::kInfoPersistence);
+  const metrics::Rows rows =
+      metrics::Rows(out, metrics::kInfoRaft | metrics::kPageRaft).With("node", id());
+  if (!persistence && !rows) return;
+  const NodeStatus status = GetStatus();
+  const int64_t saved_ms = status.last_checkpoint_unix_ms;
+  persistence.Field("rdb_bgsave_in_progress", status.checkpoint_running);
+  persistence.Field("rdb_last_save_time", (saved_ms != 0 ? saved_ms : started_unix_ms) / 1000);
+  persistence.Field("rdb_last_bgsave_status", status.checkpoint_ok ? "ok" : "err");
+  persistence.Field("rdb_saves", status.checkpoints);
+  persistence.Field("aof_last_write_status", status.storage_error.empty() ? "ok" : "err");
+
+  AddLogStats(status, rows);
+  rows.Field("feature_level_supported", options_.feature_level);
+  rows.Field("fsync", FsyncModeName(writer_.mode()));
+  rows.Gauge(
+      {"kiwi_raft_log_sync_age_seconds",
+       "Time since the current sync of the log started; 0 if there is none.", metrics::kFromNs},
+      writer_.sync_age_ns());
+  AddDiskStats(status, rows);
+  if (rows.in_info()) rows.Field("stuck_at", poison_.StuckAt());
+  if (rows.in_metrics()) AddConsensusStats(GetStats(), rows);
 }
 
 }  // namespace kiwi::raft

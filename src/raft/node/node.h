@@ -23,6 +23,7 @@
 
 #include "base/clock.h"
 #include "base/thread.h"
+#include "metrics/report.h"
 #include "raft/node/apply_scheduler.h"
 #include "raft/node/handover.h"
 #include "raft/node/log_fetcher.h"
@@ -140,6 +141,8 @@ class Node {
   std::optional<Member> FindMember(NodeId id) const;
   NodeStatus GetStatus() const;
   ClusterStats GetStats() const;
+  // `started_unix_ms` stands for the time of the last checkpoint until there is one, as in Redis.
+  void AddStats(int64_t started_unix_ms, metrics::Report& out);
 
   // --- Parts ---
   RaftDriver& driver() { return driver_; }

@@ -68,6 +68,11 @@ class DurableLog : public Storage {
   // mutation. Returns kCorruption if a remaining entry is damaged too.
   Status Renew(const SnapshotMeta& checkpoint, LogIndex drop_max = kNoLimit);
 
+  // Returns the payload bytes of the entries that are kept in memory.
+  uint64_t CachedBytes() const KIWI_EXCLUDES(mu_) {
+    MutexLock lock(mu_);
+    return state_.cache_bytes();
+  }
   virtual storage::Stats GetStats() const = 0;
   virtual std::string_view EngineName() const = 0;
 

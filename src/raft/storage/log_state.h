@@ -59,6 +59,7 @@ class LogState {
   LogIndex last_index() const { return last_index_; }
   LogIndex base_index() const { return base_index_; }
   Term base_term() const { return base_term_; }
+  uint64_t cache_bytes() const { return cache_bytes_; }
   uint64_t size_bytes() const { return size_bytes_; }
   const HardState& hard_state() const { return hard_state_; }
   const Membership& membership() const { return membership_; }

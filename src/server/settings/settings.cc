@@ -211,13 +211,13 @@ Status ChangePorts(const Config& config, Components* parts) {
   return {};
 }
 
-void SetCommandLogLengths(const Config& c, CommandLogs& logs) {
-  const auto set = [&](commands::CommandLogKind kind, int64_t entries) {
+void SetCommandLogLengths(const Config& c, stats::CommandLogs& logs) {
+  const auto set = [&](stats::CommandLogKind kind, int64_t entries) {
     logs[kind].SetMaxLength(static_cast<size_t>(entries));
   };
-  set(commands::CommandLogKind::kSlow, c.Get<"slowlog-max-len">());
-  set(commands::CommandLogKind::kLargeRequest, c.Get<"commandlog-large-request-max-len">());
-  set(commands::CommandLogKind::kLargeReply, c.Get<"commandlog-large-reply-max-len">());
+  set(stats::CommandLogKind::kSlow, c.Get<"slowlog-max-len">());
+  set(stats::CommandLogKind::kLargeRequest, c.Get<"commandlog-large-request-max-len">());
+  set(stats::CommandLogKind::kLargeReply, c.Get<"commandlog-large-reply-max-len">());
 }
 
 }  // namespace
@@ -393,19 +393,19 @@ void BindSettings(Config* config, Server* server) {
   bind({"loglevel", "log.levels"}, [](const Config& c) { SetLogLevels(LogLevelsOf(c)); });
   bind({"log.format"}, [](const Config& c) { SetLogFormat(LogFormatOf(c)); });
   bind({"slowlog-max-len", "commandlog-large-request-max-len", "commandlog-large-reply-max-len"},
-       [parts](const Config& c) { SetCommandLogLengths(c, parts->command_logs); });
+       [parts](const Config& c) { SetCommandLogLengths(c, parts->monitoring.command_logs); });
   bind({"busy-reply-threshold"}, [](const Config& c) {
     script::ScriptWatch::SetThresholdMs(c.Get<"busy-reply-threshold">());
   });
-  bind(
-      {"slowlog-log-slower-than", "commandlog-request-larger-than", "commandlog-reply-larger-than",
-       "latency-monitor-threshold"},
-      [parts](const Config& c) {
-        parts->slow_calls.SetThresholds({.slow_us = c.Get<"slowlog-log-slower-than">(),
-                                         .request_bytes = c.Get<"commandlog-request-larger-than">(),
-                                         .reply_bytes = c.Get<"commandlog-reply-larger-than">(),
-                                         .latency_ms = c.Get<"latency-monitor-threshold">()});
-      });
+  bind({"slowlog-log-slower-than", "commandlog-request-larger-than", "commandlog-reply-larger-than",
+        "latency-monitor-threshold"},
+       [parts](const Config& c) {
+         parts->monitoring.slow_calls.SetThresholds(
+             {.slow_us = c.Get<"slowlog-log-slower-than">(),
+              .request_bytes = c.Get<"commandlog-request-larger-than">(),
+              .reply_bytes = c.Get<"commandlog-reply-larger-than">(),
+              .latency_ms = c.Get<"latency-monitor-threshold">()});
+       });
   bind({"tracking-table-max-keys"}, [parts](const Config& c) {
     parts->tracking.SetMaxKeys(static_cast<size_t>(c.Get<"tracking-table-max-keys">()));
   });

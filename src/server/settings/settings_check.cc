@@ -17,7 +17,7 @@
 #include "server/settings/settings_cluster.h"
 #include "server/settings/settings_runtime.h"
 #include "server/settings/settings_users.h"
-#include "server/stats/metrics_service.h"
+#include "stats/metrics_service.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::server {
@@ -60,7 +60,7 @@ Result<ServerOptions> CheckedServerOptions(const config::Config& config) {
   ServerOptions options = MakeServerOptions(config);
   KIWI_ASSIGN_OR_RETURN(options.listener.bind, ListenAddresses(config));
   KIWI_RETURN_IF_ERROR(Service::Check(config));
-  KIWI_RETURN_IF_ERROR(CheckMetrics(options.metrics));
+  KIWI_RETURN_IF_ERROR(stats::CheckMetrics(options.metrics));
   KIWI_RETURN_IF_ERROR(metrics::CheckTracing(options.tracing));
   KIWI_RETURN_IF_ERROR(CheckPriorities(config));
   KIWI_RETURN_IF_ERROR(SetUpCluster(config, &options));

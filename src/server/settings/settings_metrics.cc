@@ -14,8 +14,8 @@ metrics::Credentials CredentialsOf(const Config& config) {
 
 }  // namespace
 
-MetricsOptions MakeMetricsOptions(const Config& config) {
-  MetricsOptions options;
+stats::MetricsOptions MakeMetricsOptions(const Config& config) {
+  stats::MetricsOptions options;
   options.http.bind = config.Get<"metrics.bind">();
   options.http.port = static_cast<int>(config.Get<"metrics.port">());
   options.http.credentials = CredentialsOf(config);
@@ -48,15 +48,16 @@ void BindMetrics(Config* config, Components* parts) {
   (void)stages(*config);
   config->OnChange("metrics.stages", stages);
   config->OnChange("metrics.rate-limit", [parts](const Config& c) {
-    parts->metrics.SetRate(c.Get<"metrics.rate-limit">());
+    parts->monitoring.metrics.SetRate(c.Get<"metrics.rate-limit">());
     return Status::Ok();
   });
   config->OnChange({"metrics.interval-ms", "metrics.retention-seconds"}, [parts](const Config& c) {
-    parts->metrics.SetHistory(c.Get<"metrics.interval-ms">(), c.Get<"metrics.retention-seconds">());
+    parts->monitoring.metrics.SetHistory(c.Get<"metrics.interval-ms">(),
+                                         c.Get<"metrics.retention-seconds">());
     return Status::Ok();
   });
   config->OnChange({"metrics.user", "metrics.password", "metrics.token"}, [parts](const Config& c) {
-    return parts->metrics.SetCredentials(CredentialsOf(c));
+    return parts->monitoring.metrics.SetCredentials(CredentialsOf(c));
   });
 }
 

@@ -3,11 +3,11 @@
 
 #include "config/config.h"
 #include "server/components.h"
-#include "server/stats/metrics_service.h"
+#include "stats/metrics_service.h"
 
 namespace kiwi::server {
 
-MetricsOptions MakeMetricsOptions(const config::Config& config);
+stats::MetricsOptions MakeMetricsOptions(const config::Config& config);
 metrics::TracingOptions MakeTracingOptions(const config::Config& config);
 // As BindSettings.
 void BindMetrics(config::Config* config, Components* parts);

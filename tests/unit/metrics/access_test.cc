@@ -1,6 +1,6 @@
-#include "metrics/access.h"
-
 #include <gtest/gtest.h>
+
+#include "metrics/http_endpoint.h"
 
 namespace kiwi::metrics {
 namespace {

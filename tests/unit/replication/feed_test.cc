@@ -121,7 +121,7 @@ TEST_F(ReplicationFeedTest, ReplicaResumesAtItsOffset) {
   ASSERT_TRUE(feed_.Resume(replica_, *position));
   Remove(10, "c");
   EXPECT_EQ(Taken(), Srem("b") + Srem("c")) << "it remembers its database";
-  const commands::ReplicationStats stats = feed_.GetStats();
+  const ReplicationStats stats = feed_.GetStats();
   EXPECT_EQ(stats.full_syncs, 1u);
   EXPECT_EQ(stats.partial_syncs, 1u);
   EXPECT_EQ(stats.partial_syncs_refused, 0u);

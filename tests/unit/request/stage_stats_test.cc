@@ -1,10 +1,9 @@
-#include "request/stage_stats.h"
-
 #include <gtest/gtest.h>
 
 #include <thread>
 
 #include "base/clock.h"
+#include "request/stats.h"
 
 namespace kiwi::request {
 namespace {
