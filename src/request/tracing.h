@@ -1,6 +1,6 @@
 // Times and traces the batches of one connection. Three kinds of batches are measured:
 //
-// - One batch in sixteen is timed for the histograms of stage_stats.h.
+// - One batch in sixteen is timed for the histograms of stats.h.
 // - A batch with an id from CLIENT TRACE writes a log line at each step (base/trace.h).
 // - A batch that has a W3C traceparent, or is sampled for export, gets an OpenTelemetry span with a
 //   child for each stage (base/trace.h). The attributes follow the conventions for databases. They

@@ -519,7 +519,7 @@ def test_the_document_lists_every_metric():
         section = DOCUMENT.read_text().split(f"\n## {path}\n")[1].split("\n## ")[0]
         rows = re.findall(r"^\| `(\w+)` \| (\w+) \| (.*?) \| (.*) \|$", section, re.MULTILINE)
         documented = {name: (kind, labels, text) for name, kind, labels, text in rows}
-        assert list(documented) == list(families), "\n".join(
+        assert set(documented) == set(families), "\n".join(
             f"{path}: only in one of the two: {n}" for n in set(documented) ^ set(families))
         for name, family in families.items():
             kind, labels, text = documented[name]

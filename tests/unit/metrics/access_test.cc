@@ -7,12 +7,12 @@ namespace {
 
 constexpr int64_t kSecondNs = 1'000'000'000;
 
-TEST(Authorized, EverybodyMayAskWhereNothingIsSet) {
+TEST(Authorized, AcceptsAllWithoutCredentials) {
   EXPECT_TRUE(Authorized({}, ""));
   EXPECT_TRUE(Authorized({}, "Basic rubbish"));
 }
 
-TEST(Authorized, ATokenIsEnough) {
+TEST(Authorized, AcceptsBearerToken) {
   const Credentials credentials{.tokens = {"s3cret"}};
   EXPECT_TRUE(Authorized(credentials, "Bearer s3cret"));
   EXPECT_TRUE(Authorized(credentials, "bearer  s3cret"));
@@ -23,7 +23,7 @@ TEST(Authorized, ATokenIsEnough) {
   }
 }
 
-TEST(Authorized, ABrowserSendsTheTokenAsItsPassword) {
+TEST(Authorized, AcceptsTokenAsBasicPassword) {
   const Credentials credentials{.user = "kiwi", .tokens = {"s3cret"}};
   EXPECT_TRUE(Authorized(credentials, "Basic YW5uYTpzM2NyZXQ="));   // anna:s3cret
   EXPECT_TRUE(Authorized(credentials, "Basic OnMzY3JldA=="));       // :s3cret
@@ -31,7 +31,7 @@ TEST(Authorized, ABrowserSendsTheTokenAsItsPassword) {
   EXPECT_FALSE(Authorized(credentials, "Basic YW5uYTpzM2NyZQ=="));  // anna:s3cre
 }
 
-TEST(Authorized, UserAndPasswordInBase64) {
+TEST(Authorized, AcceptsBasicUserAndPassword) {
   const Credentials credentials{.user = "prometheus", .passwords = {"pass:word"}};
   EXPECT_TRUE(Authorized(credentials, "Basic cHJvbWV0aGV1czpwYXNzOndvcmQ="));
   EXPECT_TRUE(Authorized(credentials, "BASIC cHJvbWV0aGV1czpwYXNzOndvcmQ"));
@@ -43,7 +43,7 @@ TEST(Authorized, UserAndPasswordInBase64) {
       << "an empty password is none";
 }
 
-TEST(Addresses, OnlyLoopbackIsOutOfReach) {
+TEST(Addresses, OnlyLoopbackIsUnreachableFromOutside) {
   for (const char* inside : {"127.0.0.1", "127.3.2.1", "::1"}) {
     EXPECT_FALSE(ReachableFromOutside(inside)) << inside;
   }
@@ -53,7 +53,7 @@ TEST(Addresses, OnlyLoopbackIsOutOfReach) {
   }
 }
 
-TEST(RateLimitTest, LetsABurstThroughAndThenTheRate) {
+TEST(RateLimitTest, AllowsBurstThenSteadyRate) {
   RateLimit limit(2);
   EXPECT_TRUE(limit.Take(5 * kSecondNs));
   EXPECT_TRUE(limit.Take(5 * kSecondNs));

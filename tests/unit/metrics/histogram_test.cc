@@ -24,7 +24,7 @@ TEST(LogLinear, EveryDurationLiesInItsBucket) {
   EveryDurationLiesInItsBucket<CoarseBuckets>();
 }
 
-TEST(LogLinear, ABucketIsNarrowInProportion) {
+TEST(LogLinear, RelativeBucketWidthIsBounded) {
   for (size_t i = 1; i + 1 < FineBuckets::kBuckets; ++i) {
     const auto lower = static_cast<double>(FineBuckets::UpperNs(i - 1));
     EXPECT_LE(static_cast<double>(FineBuckets::UpperNs(i)) / lower, 1.0 + 1.0 / 16);
@@ -63,7 +63,7 @@ TEST(Histogram, BoundsArePowersOfTwoAndCumulative) {
   cell.Record(500);
   cell.Record(1500);
   cell.Record(3000);
-  cell.Record(uint64_t{1} << 40);  // beyond the last bound: only the total knows it
+  cell.Record(uint64_t{1} << 40);  // Beyond the last bound, so only the total counts it.
   HistogramSum sum;
   sum.Add(cell);
   const auto bounds = sum.PowersOfTwo();

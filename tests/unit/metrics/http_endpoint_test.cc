@@ -69,7 +69,7 @@ class HttpEndpointTest : public ::testing::Test {
   std::unique_ptr<HttpEndpoint> endpoint_;
 };
 
-TEST_F(HttpEndpointTest, AnswersItsPathsAndNothingElse) {
+TEST_F(HttpEndpointTest, AnswersOnlyKnownPaths) {
   Start({});
   const std::string answer = Get("/metrics");
   EXPECT_THAT(answer, StartsWith("HTTP/1.1 200 OK\r\n"));
@@ -108,13 +108,13 @@ TEST_F(HttpEndpointTest, AsksForCredentials) {
   EXPECT_EQ(endpoint_->stats().unauthorized, 4U);
 }
 
-TEST_F(HttpEndpointTest, StrangersDoNotUseUpTheShareOfOthers) {
+TEST_F(HttpEndpointTest, UnauthorizedRequestsDoNotCountAgainstRateLimit) {
   Start({.credentials = {.tokens = {"t0ken"}}, .requests_per_second = 1});
   for (int i = 0; i < 20; ++i) EXPECT_THAT(Get("/metrics"), StartsWith("HTTP/1.1 401 "));
   EXPECT_THAT(Get("/metrics", "Authorization: Bearer t0ken\r\n"), StartsWith("HTTP/1.1 200 "));
 }
 
-TEST_F(HttpEndpointTest, OffLoopbackItDoesNotStartWithoutCredentials) {
+TEST_F(HttpEndpointTest, PublicAddressRequiresCredentials) {
   const auto start = [](HttpOptions options) {
     return HttpEndpoint(std::move(options), {}, &SystemClock()).Start();
   };
@@ -132,7 +132,7 @@ TEST_F(HttpEndpointTest, OffLoopbackItDoesNotStartWithoutCredentials) {
   EXPECT_EQ(start({.port = endpoint_->port()}).code(), StatusCode::kNetwork) << "in use";
 }
 
-TEST_F(HttpEndpointTest, RubbishAndSilenceHurtNobody) {
+TEST_F(HttpEndpointTest, SurvivesMalformedAndSilentClients) {
   Start({.requests_per_second = 0, .timeout_s = 1});
   for (const std::string& rubbish :
        {std::string("\r\n\r\n"), std::string("GET\r\n\r\n"), std::string(3, '\0'),

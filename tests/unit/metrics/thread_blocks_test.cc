@@ -35,7 +35,7 @@ class ThreadBlocksTest : public ::testing::Test {
   ThreadBlocks<Block> blocks_{[] { return std::make_unique<Block>(); }};
 };
 
-TEST_F(ThreadBlocksTest, WhatAThreadRecordedStaysWhenItHasEnded) {
+TEST_F(ThreadBlocksTest, KeepsCountsOfEndedThread) {
   RecordOnAThread(3);
   EXPECT_EQ(Total(), 3U);
   RecordOnAThread(4);
@@ -43,7 +43,7 @@ TEST_F(ThreadBlocksTest, WhatAThreadRecordedStaysWhenItHasEnded) {
   EXPECT_EQ(Count(), 1U) << "the second thread goes on with the first one's block";
 }
 
-TEST_F(ThreadBlocksTest, ThreadsThatLiveTogetherHaveBlocksOfTheirOwn) {
+TEST_F(ThreadBlocksTest, ConcurrentThreadsGetSeparateBlocks) {
   Block* const mine = &blocks_.Local();
   EXPECT_EQ(mine, &blocks_.Local());
   Block* theirs = nullptr;
@@ -51,7 +51,7 @@ TEST_F(ThreadBlocksTest, ThreadsThatLiveTogetherHaveBlocksOfTheirOwn) {
   EXPECT_NE(mine, theirs);
 }
 
-TEST_F(ThreadBlocksTest, AThreadMayServeSeveralInTurn) {
+TEST_F(ThreadBlocksTest, ThreadMayAlternateBetweenInstances) {
   ThreadBlocks<Block> other([] { return std::make_unique<Block>(); });
   for (int i = 0; i < 10; ++i) {
     Bump(blocks_.Local().hits, 1);
@@ -63,7 +63,7 @@ TEST_F(ThreadBlocksTest, AThreadMayServeSeveralInTurn) {
   EXPECT_EQ(others, 20U);
 }
 
-TEST_F(ThreadBlocksTest, AThreadMayOutliveThem) {
+TEST_F(ThreadBlocksTest, ThreadMayOutliveInstance) {
   struct Counted {
     explicit Counted(int* count) : alive(count) { ++*alive; }
     ~Counted() { --*alive; }
@@ -81,9 +81,9 @@ TEST_F(ThreadBlocksTest, AThreadMayOutliveThem) {
   EXPECT_EQ(alive, 0) << "freed with the lease, which nobody else had an owner for";
 }
 
-// As the elastic pools do it, and with a reader at any moment: totals never fall, and in the end
-// every record is there once.
-TEST_F(ThreadBlocksTest, NothingIsLostWhileThreadsComeAndGoUnderAReader) {
+// Threads start and end as in the elastic pools, while another one reads. The totals must never fall,
+// and must count each record once.
+TEST_F(ThreadBlocksTest, LosesNothingWhileThreadsComeAndGo) {
   constexpr int kRounds = 40;
   constexpr int kThreads = 8;
   constexpr uint64_t kRecords = 500;

@@ -27,7 +27,7 @@ TEST(StatsTest, KeepsCountsOfEndedThreads) {
   }
   for (std::thread& thread : threads) thread.join();
 
-  EXPECT_EQ(stats.Total(Counter::kCommandsProcessed), 4000u);
+  EXPECT_EQ(stats.SinceStart(Counter::kCommandsProcessed), 4000u);
   const auto commands = stats.Commands();
   ASSERT_EQ(commands.size(), 1u);
   EXPECT_EQ(commands[0].command_id, kSet);
@@ -38,7 +38,7 @@ TEST(StatsTest, KeepsCountsOfEndedThreads) {
   ASSERT_EQ(errors.size(), 1u);
   EXPECT_EQ(errors[0].code, "WRONGTYPE");
   EXPECT_EQ(errors[0].count, 4u);
-  EXPECT_EQ(stats.Total(Counter::kErrorReplies), 4u);
+  EXPECT_EQ(stats.SinceStart(Counter::kErrorReplies), 4u);
 }
 
 TEST(StatsTest, CountsCallThatEndsAfterReset) {
@@ -94,7 +94,6 @@ TEST(StatsTest, SinceStartIgnoresReset) {
   stats.Local().Record(kGet, 10);
   stats.Local().Add(Counter::kCommandsProcessed, 1);
   stats.Reset();
-  EXPECT_EQ(stats.Total(Counter::kCommandsProcessed), 0u);
   EXPECT_EQ(stats.SinceStart(Counter::kCommandsProcessed), 1u);
   EXPECT_TRUE(stats.Commands().empty());
   EXPECT_EQ(stats.CommandsSinceStart().at(0).calls, 1u);
@@ -105,7 +104,7 @@ TEST(StatsTest, BoundsDistinctErrorCodes) {
   for (int i = 0; i < 1000; ++i) stats.Local().RecordError("E" + std::to_string(i) + " text");
   EXPECT_EQ(stats.Errors().size(), StatsBlock::kErrorCodesMax + 1);
   EXPECT_EQ(stats.Errors().back().code, "ERRORSTATS_OVERFLOW");
-  EXPECT_EQ(stats.Total(Counter::kErrorReplies), 1000u);
+  EXPECT_EQ(stats.SinceStart(Counter::kErrorReplies), 1000u);
 }
 
 TEST(StatsTest, RatesAreMeansOverSamples) {

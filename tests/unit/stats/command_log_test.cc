@@ -9,7 +9,7 @@
 #include "config/option_table.h"
 #include "stats/latency.h"
 
-namespace kiwi::server {
+namespace kiwi::stats {
 namespace {
 
 constexpr int64_t kMs = 1'000'000;
@@ -29,7 +29,7 @@ TEST(SlowlogTest, HidesEverySecretOption) {
   }
 }
 
-TEST(SlowlogTest, LogsWhatTookAtLeastTheThreshold) {
+TEST(SlowlogTest, WantsAmountsFromTheThresholdOn) {
   CommandLog log;
   log.SetThreshold(10'000);
   EXPECT_FALSE(log.Wants(9'999));
@@ -40,7 +40,7 @@ TEST(SlowlogTest, LogsWhatTookAtLeastTheThreshold) {
   EXPECT_FALSE(log.Wants(1000 * kMs));
 }
 
-TEST(SlowlogTest, KeepsTheNewestAndNumbersThemThroughout) {
+TEST(SlowlogTest, KeepsNewestEntriesAndNeverReusesIds) {
   CommandLog log;
   log.SetMaxLength(2);
   Log(log, {"a"});
@@ -62,7 +62,7 @@ TEST(SlowlogTest, KeepsTheNewestAndNumbersThemThroughout) {
   EXPECT_EQ(log.length(), 0u);
 }
 
-TEST(SlowlogTest, LongCommandsAreCutAndSaySo) {
+TEST(SlowlogTest, TruncatesLongCommands) {
   CommandLog log;
   const std::string big(130, 'x');
   std::vector<std::string_view> args(33, "arg");
@@ -76,7 +76,7 @@ TEST(SlowlogTest, LongCommandsAreCutAndSaySo) {
   EXPECT_EQ(log.Newest(1).at(0).args.back(), "arg");
 }
 
-TEST(LatencyMonitorTest, OneSampleASecondTheWorst) {
+TEST(LatencyMonitorTest, KeepsWorstSampleOfEachSecond) {
   LatencyMonitor monitor;
   monitor.SetThresholdMs(10);
   EXPECT_FALSE(monitor.Wants(10 * kMs - 1));
@@ -93,7 +93,7 @@ TEST(LatencyMonitorTest, OneSampleASecondTheWorst) {
   EXPECT_EQ(events[0].all_time_max_ms, 50);
 }
 
-TEST(LatencyMonitorTest, HistoriesAreBoundedAndCanBeForgotten) {
+TEST(LatencyMonitorTest, BoundsAndResetsHistories) {
   LatencyMonitor monitor;
   for (int i = 0; i < 500; ++i) monitor.Record("fast-command", 20 * kMs, kNowS + i);
   monitor.Record("command", 20 * kMs, kNowS);
@@ -112,4 +112,4 @@ TEST(LatencyMonitorTest, OffByDefault) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::stats
