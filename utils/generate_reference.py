@@ -23,8 +23,11 @@ explains ONCE."""
 OPTIONS_INTRO = """# Options
 
 Use these names on the command line (`--raft.fsync no`) and with CONFIG, and in a `redis.conf`. In an INI file, write
-the last part of the name under its `[section]`. CONFIG SET can change the options marked *live*. Redis options without
+the last part of the name under its `[section]`, as `kiwi-server --print-config` does. Most servers need only the basic
+options. CONFIG SET can change the options marked *live*. Redis options without
 effect in Kiwi are not listed. See also [Configure](../guides/configure.md)."""
+
+TABLE_HEAD = ["", "| option | default | allowed | live | meaning |", "|---|---|---|---|---|"]
 
 
 def help_text(node, container):
@@ -69,9 +72,13 @@ def options_page(node):
     config = subprocess.check_output([node.binary, "--print-config"], text=True)
     lines = [NOTICE, "", OPTIONS_INTRO]
     for block in config.strip().split("\n\n")[1:]:
+        if block in ("# Basic options", "# Advanced options"):
+            basic = "Basic" in block
+            lines += ["", "#" + block, *(TABLE_HEAD if basic else [])]
+            continue
         if block.startswith("["):
             section = block.strip("[]")
-            lines += ["", f"## {block}", "", "| option | default | allowed | live | meaning |", "|---|---|---|---|---|"]
+            lines += [] if basic else ["", f"### {block}", *TABLE_HEAD]
             continue
         *comments, setting = block.splitlines()
         key, default = map(str.strip, setting.split("=", 1))

@@ -21,6 +21,7 @@
 #include "base/status.h"
 #include "base/thread.h"
 #include "commands/core/once_call.h"
+#include "commands/core/spec.h"
 
 namespace kiwi::acl {
 
@@ -74,6 +75,13 @@ constexpr int64_t kAuditSyncNs = 1'000'000'000;
 constexpr int64_t kAuditStopNs = 2'000'000'000;
 // The writer pauses between two rounds, so that callers need not wake it.
 constexpr std::chrono::milliseconds kAuditPause(20);
+
+void ToCategories(const config::Value& value, uint32_t* categories) {
+  for (const std::string& name : value.words) {
+    if (name == "all") *categories = ~uint32_t{0};
+    if (const auto category = commands::CategoryByName(name)) *categories |= *category;
+  }
+}
 
 }  // namespace
 
@@ -451,6 +459,24 @@ void AuditLog::AddRevocation(const AuditClient& client) {
   AuditLine line = BeginAuditLine(*clock_, options_.node_id, "login_revoked");
   AddAuditClient(client, line);
   file_->Add(EndAuditLine(line), AuditClass::kAccess);
+}
+
+config::Rows AuditRows(AuditOptions& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Text("log.audit-file", &o.file, "", 0,
+           "File of the audit log, which records logins, denials and chosen commands as JSON "
+           "lines; empty: none."),
+      EnumSet("log.audit-categories", Via<ToCategories>(&o.categories), "admin dangerous",
+              "none|all|admin|dangerous|read|write|keyspace|string|list|set|sortedset|hash|bitmap|"
+              "hyperloglog|geo|stream|pubsub|fast|slow|blocking|connection|transaction|scripting",
+              0, "ACL categories whose commands the audit log records."),
+      Bool("log.audit-keys", &o.keys, kFromField, 0,
+           "Name keys and channels in the audit log. Turn it off if these names are secrets."),
+      Bytes("log.audit-queue-bytes", &o.queue_bytes, "16mb", 64 * kKiB, 1024 * kMiB, 0,
+            "Memory for audit lines that wait for a slow or full disk. Further lines are lost and "
+            "counted."),
+  };
 }
 
 void AuditLog::AddStats(metrics::Report& out) const {

@@ -14,6 +14,7 @@
 #include "base/clock.h"
 #include "base/status.h"
 #include "commands/core/command.h"
+#include "config/option.h"
 #include "metrics/report.h"
 
 namespace kiwi::acl {
@@ -35,6 +36,8 @@ struct AuditOptions {
   size_t queue_bytes = 0;
   uint64_t node_id = 0;
 };
+
+config::Rows AuditRows(AuditOptions& o);
 
 // The client that a line names. The views must stay valid during the call that receives them.
 struct AuditClient {

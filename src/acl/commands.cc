@@ -8,6 +8,7 @@
 #include <string>
 
 #include "acl/audit_log.h"
+#include "acl/file.h"
 #include "acl/users.h"
 #include "base/check.h"
 #include "base/numbers.h"
@@ -166,16 +167,17 @@ void AuditLoad(Context& ctx, const std::vector<acl::AclUserRef>& before) {
 }
 
 void Load(Context& ctx) {
+  const Result<acl::AclUserTable> loaded = ctx.server->configured_users->ReadFile();
+  if (!loaded.ok()) return ReplyFileStatus(ctx, loaded.status());
   acl::AclUsers& users = *ctx.server->users;
-  const acl::AclUsers::Spared spared(&users, ctx.session->id());
   const std::vector<acl::AclUserRef> before = users.All();
-  const Status loaded = ctx.server->load_users();
-  if (loaded.ok()) AuditLoad(ctx, before);
-  ReplyFileStatus(ctx, loaded);
-  if (!users.Exists(ctx.session->user())) ctx.session->CloseAfterReply();
+  if (!ChangeUsers(ctx, acl::MakeUsersCommand(acl::kReplaceUsersCommand, *loaded))) return;
+  if (loaded->contains(acl::kDefaultUser)) users.ReleaseDefault();
+  ctx.server->configured_users->NoteFilesInForce();
+  AuditLoad(ctx, before);
 }
 
-void AclSave(Context& ctx) { ReplyFileStatus(ctx, ctx.server->save_users()); }
+void AclSave(Context& ctx) { ReplyFileStatus(ctx, ctx.server->configured_users->SaveFile()); }
 
 // --- permissions ---
 

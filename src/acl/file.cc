@@ -2,8 +2,19 @@
 
 #include <spdlog/fmt/fmt.h>
 
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <fstream>
+#include <iterator>
+#include <set>
+#include <utility>
+
+#include "base/log.h"
 #include "base/split_args.h"
 #include "base/text.h"
+#include "config/config.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::acl {
 namespace {
@@ -53,6 +64,39 @@ std::string ApplyLine(const std::vector<std::string_view>& words, const std::str
     }
   }
   return errors;
+}
+
+constexpr std::string_view kNoAclFile =
+    "This instance is not configured to use an ACL file. You may want to specify users via the "
+    "ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a configuration file "
+    "set) in order to store users in the configuration.";
+
+void ToAllChannels(const config::Value& value, bool* all) { *all = value.text == "allchannels"; }
+
+// Returns the rules that requirepass adds to the default user.
+std::vector<std::string> PasswordRules(const std::string& password) {
+  return {"resetpass", password.empty() ? "nopass" : ">" + password};
+}
+
+AclUserRules DefaultUserOf(const UserOptions& options) {
+  AclUserRules user = OpenUser();
+  for (const std::string& rule : PasswordRules(options.password))
+    (void)ApplyAclRule(rule, options.context, &user);  // These rules are always valid.
+  return user;
+}
+
+// Returns kInvalidArgument with Redis's message.
+Result<AclUserTable> ReadAclFile(const UserOptions& options) {
+  std::ifstream file(options.file, std::ios::binary);
+  if (!file) {
+    return Status(StatusCode::kInvalidArgument, "Error loading ACLs, opening file '" +
+                                                    options.file + "': " + std::strerror(errno));
+  }
+  const std::string text((std::istreambuf_iterator<char>(file)), std::istreambuf_iterator<char>());
+  AclUserTable users;
+  std::string errors = ParseAclFile(text, options.file, options.context, &users);
+  if (!errors.empty()) return Status(StatusCode::kInvalidArgument, std::move(errors));
+  return users;
 }
 
 }  // namespace
@@ -128,10 +172,185 @@ std::string FormatConfiguredUser(const AclUser& user) {
   const std::string plain = user.name + " " + user.Describe(AclForm::kSaved);
   std::vector<std::string> words;
   for (const std::string_view word : SplitAtBlanks(plain)) {
-    const bool misread = NeedsQuotes(word) || word.starts_with(';');  // It would begin a comment.
+    const bool begins_comment = word.starts_with(';') || word == "#";
+    const bool misread = NeedsQuotes(word) || begins_comment;
     words.push_back(misread ? QuoteRule(word) : std::string(word));
   }
   return fmt::to_string(fmt::join(words, " "));
+}
+
+config::Rows UserRows(UserOptions& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Text("network.requirepass", &o.password, "", kRedis | kMutable | kSecret | kShown | kBasic,
+           "Password of the user \"default\", whom clients are unless AUTH or HELLO names another; "
+           "empty: none. Equal on all nodes."),
+      Row(OptionType::kLines, "network.user", &o.lines, "", kRedis | kSecret,
+          "An ACL user, as \"alice on >password ~cached:* +@read\". One line for each. Equal on "
+          "all nodes."),
+      Text("network.aclfile", &o.file, "", kRedis | kBasic | kPath | kReread,
+           "File with ACL users, for ACL LOAD and ACL SAVE; instead of user lines. Empty: none."),
+      Enum("network.acl-pubsub-default", Via<ToAllChannels>(&o.context.all_channels),
+           "resetchannels", "allchannels|resetchannels", kRedis | kMutable,
+           "Channels that a new ACL user may use."),
+      Int("network.acllog-max-len", &o.log_entries_max, "128", 0, kNoLimit, kRedis | kMutable,
+          "Maximum number of entries in ACL LOG."),
+  };
+}
+
+std::optional<config::Conflict> FindConflict(const UserOptions& options) {
+  if (options.file.empty() || options.lines.empty()) return std::nullopt;
+  return config::Conflict{"aclfile", "there are `user` lines as well", "one of the two"};
+}
+
+Result<AclUserTable> ReadConfiguredUsers(const config::Config& config) {
+  const UserOptions options = config.Read(UserRows);
+  const auto refuse = [&config](std::string_view option, std::string_view why) {
+    return Status(StatusCode::kConfig, fmt::format("{}: {}", config.Where(option), why));
+  };
+  Result<AclUserTable> users =
+      options.file.empty() ? Result<AclUserTable>(AclUserTable()) : ReadAclFile(options);
+  if (!users.ok()) return refuse("aclfile", users.status().message());
+  for (const std::string& line : options.lines) {
+    const size_t before = users->size();
+    const Status added = AddConfiguredUser(line, options.context, &*users);
+    if (!added.ok()) return refuse("user", added.message());
+    if (users->size() == before)
+      return refuse("user",
+                    "Duplicate user found. A user can only be defined once in config files");
+  }
+  // With an aclfile, Redis would ignore requirepass, and so admit everybody.
+  if (!options.password.empty())
+    users->try_emplace(std::string(kDefaultUser), DefaultUserOf(options));
+  return users;
+}
+
+ConfiguredUsers::ConfiguredUsers(AclUsers* users, const config::Config* config, AclUserTable table)
+    : users_(*users),
+      config_(*config),
+      table_(std::move(table)),
+      password_(config->Read(UserRows).password) {}
+
+void ConfiguredUsers::SetOptions(const UserOptions& options) {
+  users_.SetAllChannels(options.context.all_channels);
+  users_.log().SetMaxLength(options.log_entries_max);
+}
+
+void ConfiguredUsers::HoldDefault() {
+  if (const auto it = table_.find(kDefaultUser); it != table_.end()) users_.HoldDefault(it->second);
+}
+
+bool ConfiguredUsers::DetectLocalPassword() {
+  const auto it = table_.find(kDefaultUser);
+  holds_ = it != table_.end() && !(it->second.on && it->second.nopass) && users_.RecordsAreOpen();
+  return holds_;
+}
+
+void ConfiguredUsers::ReleaseIfReplicated() {
+  if (!holds_ || users_.RecordsAreOpen()) return;
+  users_.ReleaseDefault();
+  holds_ = false;
+}
+
+bool ConfiguredUsers::IgnoresPassword() const {
+  return !password_.empty() && users_.Authenticate(kDefaultUser, password_) == nullptr;
+}
+
+std::string_view ConfiguredUsers::Difference(const std::string& name) const {
+  const AclUserRef present = users_.Find(name);
+  const auto wanted = table_.find(name);
+  if (name == kDefaultUser && holds_) return "the cluster has no password";
+  if (name == kDefaultUser && IgnoresPassword()) return "requirepass is not its password";
+  if (wanted != table_.end()) {
+    if (present == nullptr) return "the cluster has no such user";
+    return present->rules == wanted->second ? "" : "the cluster has other rules or passwords";
+  }
+  if (name == kDefaultUser) return present->open() ? "" : "only the cluster has a password";
+  return present == nullptr ? "" : "the configuration lacks the user, but the cluster keeps it";
+}
+
+void ConfiguredUsers::ReportDifferences(const keyspace::Records& records) {
+  const bool complete = config_.Read(UserRows).lists_users();
+  std::set<std::string> names = {std::string(kDefaultUser)};
+  for (const auto& [name, rules] : table_) names.insert(name);
+  for (const AclUserRef& user : users_.All()) {
+    if (complete || CameFromFile(records, user->name)) names.insert(user->name);
+  }
+  MutexLock lock(mu_);
+  for (const std::string& name : names) {
+    const std::string_view difference = Difference(name);
+    if (difference.empty()) continue;
+    KIWI_LOG(
+        kWarn,
+        "this node's configuration of an ACL user has no effect: {}; apply it with ACL LOAD, ACL "
+        "SETUSER, ACL DELUSER or CONFIG SET requirepass user={}",
+        difference, name);
+    unapplied_.push_back(name);
+  }
+}
+
+std::vector<std::string> ConfiguredUsers::Unapplied() {
+  MutexLock lock(mu_);
+  for (const std::string& name : std::exchange(unapplied_, {})) {
+    if (!Difference(name).empty()) unapplied_.push_back(name);
+  }
+  return unapplied_;
+}
+
+void ConfiguredUsers::NoteFilesInForce() {
+  std::string password = config_.Read(UserRows).password;
+  MutexLock lock(mu_);
+  password_ = std::move(password);
+  const bool ignored = IgnoresPassword() || holds_;
+  std::erase_if(unapplied_,
+                [ignored](const std::string& name) { return !ignored || name != kDefaultUser; });
+}
+
+Result<AclUserTable> ConfiguredUsers::ReadFile() const {
+  const UserOptions options = config_.Read(UserRows);
+  if (options.file.empty()) return Status(StatusCode::kNotFound, std::string(kNoAclFile));
+  return ReadAclFile(options);
+}
+
+Status ConfiguredUsers::SaveFile() {
+  const std::string path = config_.Read(UserRows).file;
+  if (path.empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
+  if (const Status written = storage::ReplaceFile(path, FormatAclFile(users_.All()));
+      !written.ok()) {
+    KIWI_LOG(kWarn, "cannot write the ACL file error=\"{}\"", written.ToString());
+    return {StatusCode::kIo,
+            "There was an error trying to save the ACLs. Please check the server logs for more "
+            "information"};
+  }
+  NoteFilesInForce();
+  return {};
+}
+
+std::vector<std::string> ConfiguredUsers::Lines() const {
+  const UserOptions options = config_.Read(UserRows);
+  if (!options.file.empty()) return {};
+  // The default user needs no line if requirepass describes it, unless it has one already. That line may be in an
+  // included file, where a rewrite can only override it.
+  AclUserTable listed;
+  for (const std::string& line : options.lines)
+    (void)AddConfiguredUser(line, options.context, &listed);
+  std::vector<std::string> lines;
+  for (const AclUserRef& user : users_.All()) {
+    const bool implied = user->name == kDefaultUser && user->rules == DefaultUserOf(options);
+    if (!implied || listed.contains(kDefaultUser)) lines.push_back(FormatConfiguredUser(*user));
+  }
+  return lines;
+}
+
+bool ConfiguredUsers::IsPasswordInForce(const std::string& password) const {
+  const AclUserRef user = users_.Default();
+  if (password.empty()) return user->rules.nopass;
+  return std::ranges::count(user->rules.passwords, HashPassword(password)) > 0;
+}
+
+std::vector<std::string> ConfiguredUsers::MakePasswordCommand() const {
+  const UserOptions options = config_.Read(UserRows);
+  return MakeSetUserCommand(kDefaultUser, options.context, PasswordRules(options.password));
 }
 
 }  // namespace kiwi::acl

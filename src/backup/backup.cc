@@ -161,6 +161,14 @@ void BackupFetches::DropIdle() {
   }
 }
 
+config::Rows BackupRows(std::string& folder) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Text("storage.backup-dir", &folder, "", kBasic,
+           "Folder for the files of RAFT.BACKUP; empty: backups under dir."),
+  };
+}
+
 void Backups::AddStats(metrics::Report& out) {
   const metrics::Rows rows(out, metrics::kPageStorage);
   if (!rows) return;

@@ -13,6 +13,7 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/status.h"
+#include "config/option.h"
 #include "datadir/snapshot_keeper.h"
 #include "keyspace/reaper.h"
 #include "raft/core/types.h"
@@ -104,5 +105,7 @@ struct Backups {
   KeyRotation key_rotation;
   KeyWatch key_watch;
 };
+
+config::Rows BackupRows(std::string& folder);
 
 }  // namespace kiwi::backup

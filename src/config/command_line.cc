@@ -5,31 +5,30 @@
 #include <algorithm>
 #include <string_view>
 
+#include "base/process.h"
 #include "base/split_args.h"
-#include "config/option_table.h"
 
 namespace kiwi::config {
 namespace {
 
-// Takes out what is an act, not an option: it must not outlive the one start that it is meant for.
-// Empty: it is not there.
-Result<std::string> TakeAct(std::string_view name, std::string_view wants, CommandLine* line) {
-  const auto act = std::find_if(line->overrides.begin(), line->overrides.end(),
-                                [name](const Override& o) { return o.name == name; });
-  if (act == line->overrides.end()) return std::string();
-  if (act->words.size() != 1 || act->words[0].empty()) {
+// Removes a flag that applies to one start only, and so is not an option. Returns its value, or an empty string.
+Result<std::string> TakeFlag(std::string_view name, std::string_view wants, CommandLine* line) {
+  const auto flag = std::find_if(line->overrides.begin(), line->overrides.end(),
+                                 [name](const Override& o) { return o.name == name; });
+  if (flag == line->overrides.end()) return std::string();
+  if (flag->words.size() != 1 || flag->words[0].empty()) {
     return Status(StatusCode::kConfig, fmt::format("command line: --{} wants {}", name, wants));
   }
-  std::string value = std::move(act->words[0]);
-  line->overrides.erase(act);
+  std::string value = std::move(flag->words[0]);
+  line->overrides.erase(flag);
   return value;
 }
 
 Status TakeRestore(CommandLine* line) {
   KIWI_ASSIGN_OR_RETURN(line->restore_from,
-                        TakeAct("restore-from", "the path of one backup or archive", line));
-  KIWI_ASSIGN_OR_RETURN(line->until_index, TakeAct("until-index", "INDEX[:RECORD]", line));
-  KIWI_ASSIGN_OR_RETURN(line->until_time, TakeAct("until-time", "one time in UTC", line));
+                        TakeFlag("restore-from", "the path of one backup or archive", line));
+  KIWI_ASSIGN_OR_RETURN(line->until_index, TakeFlag("until-index", "INDEX[:RECORD]", line));
+  KIWI_ASSIGN_OR_RETURN(line->until_time, TakeFlag("until-time", "one time in UTC", line));
   const bool any = !line->until_index.empty() || !line->until_time.empty() || line->keep_ttl;
   if (!any || !line->restore_from.empty()) return {};
   return {StatusCode::kConfig,
@@ -40,7 +39,7 @@ Status TakeRestore(CommandLine* line) {
 bool AwaitsText(const CommandLine& line) {
   if (line.overrides.empty() || !line.overrides.back().words.empty()) return false;
   const auto option = FindOption(line.overrides.back().name);
-  return option && kOptions[*option].type == OptionType::kString;
+  return option && Options()[*option].type == OptionType::kString;
 }
 
 // Parses "name", "name=value" or "name value …".
@@ -55,6 +54,17 @@ Result<Override> ParseFlag(std::string_view flag) {
                   fmt::format("command line: --{}: unbalanced quotes", option.name));
   }
   return option;
+}
+
+// Appends the text as comment lines.
+void AppendComment(std::string_view text, std::string* out) {
+  constexpr size_t kWidth = 108;
+  while (!text.empty()) {
+    size_t end = text.size() <= kWidth ? text.size() : text.rfind(' ', kWidth);
+    if (end == std::string_view::npos) end = text.size();
+    *out += fmt::format("# {}\n", text.substr(0, end));
+    text.remove_prefix(std::min(text.size(), end + 1));
+  }
 }
 
 }  // namespace
@@ -95,6 +105,24 @@ Result<CommandLine> ParseCommandLine(std::span<const std::string> args) {
   return line;
 }
 
+std::vector<std::string> MaskSecrets(std::span<const std::string> args) {
+  std::vector<std::string> shown(args.begin(), args.end());
+  bool secret = false;
+  bool awaits_text = false;  // As in ParseCommandLine, such a value may begin with dashes.
+  for (std::string& arg : shown) {
+    size_t value_begin = 0;
+    if (!std::exchange(awaits_text, false) && arg.starts_with("--") && arg.size() > 2) {
+      const size_t name_end = std::min(arg.find_first_of("= \t"), arg.size());
+      const auto option = FindOption(std::string_view(arg).substr(2, name_end - 2));
+      secret = option && Options()[*option].Has(kSecret);
+      awaits_text = secret && name_end == arg.size() && !TakesSeveralWords(Options()[*option]);
+      value_begin = name_end + 1;
+    }
+    if (secret && value_begin < arg.size()) arg.replace(value_begin, arg.size(), kMaskedArgument);
+  }
+  return shown;
+}
+
 void RemoveRestoreArgs(std::vector<std::string>* args) {
   std::erase(*args, "--keep-ttl");
   for (const std::string_view flag : {"--restore-from", "--until-index", "--until-time"}) {
@@ -130,34 +158,20 @@ For one start with an empty dir (see docs/operations.md):
 )";
 }
 
-namespace {
-
-// Appends the text as comment lines.
-void AppendComment(std::string_view text, std::string* out) {
-  constexpr size_t kWidth = 108;
-  while (!text.empty()) {
-    size_t end = text.size() <= kWidth ? text.size() : text.rfind(' ', kWidth);
-    if (end == std::string_view::npos) end = text.size();
-    *out += fmt::format("# {}\n", text.substr(0, end));
-    text.remove_prefix(std::min(text.size(), end + 1));
-  }
-}
-
-}  // namespace
-
 std::string AllOptionsAsFile() {
   std::string text =
       "# All options of kiwi-server with their defaults. (live): can be changed by CONFIG SET.\n";
-  std::string_view section;
-  for (const OptionSpec& row : kOptions) {
-    if (row.Has(kNoEffect)) continue;
-    if (row.section != section) text += fmt::format("\n[{}]\n", section = row.section);
-    text += "\n";
-    std::string doc(row.doc);
-    if (row.Has(kMutable)) doc += " (live)";
-    AppendComment(doc, &text);
-    AppendComment("Allowed: " + DescribeAllowed(row), &text);
-    text += fmt::format("{} = {}\n", row.name, row.fallback);
+  for (const bool basic : {true, false}) {
+    text += basic ? "\n# Basic options\n" : "\n# Advanced options\n";
+    std::string_view section;
+    for (const OptionSpec& row : Options()) {
+      if (row.Has(kNoEffect) || row.Has(kBasic) != basic) continue;
+      if (row.section != section) text += fmt::format("\n[{}]\n", section = row.section);
+      text += "\n";
+      AppendComment(fmt::format("{}{}", row.doc, row.Has(kMutable) ? " (live)" : ""), &text);
+      AppendComment("Allowed: " + DescribeAllowed(row), &text);
+      text += fmt::format("{} = {}\n", row.name, row.fallback);
+    }
   }
   return text;
 }

@@ -9,13 +9,14 @@
 #include <vector>
 
 #include "base/status.h"
+#include "config/table.h"
 
 namespace kiwi::config {
 
 // One option, as in Redis: `--port 7000`, `--save 900 1 300 10`; also `--port=7000` and `"--port 7000"`.
 struct Override {
-  std::string name;                // without the dashes
-  std::vector<std::string> words;  // up to the next one that begins with --
+  std::string name;                // Without the dashes.
+  std::vector<std::string> words;  // Up to the next argument that begins with --.
 };
 
 // An override of this name holds the text of the standard input, which is read like a file.
@@ -27,8 +28,8 @@ struct CommandLine {
   bool print_config = false;
   bool check_config = false;
   bool reads_stdin = false;  // The caller must put kStandardInput before the other overrides.
-  std::string file;          // empty: none
-  std::string restore_from;  // --restore-from FILE: a backup to begin with; empty: none
+  std::string file;          // Empty if there is none.
+  std::string restore_from;  // The backup to start from, or empty.
   // These three need restore_from. The texts are empty if they were not given.
   std::string until_index;
   std::string until_time;
@@ -36,16 +37,19 @@ struct CommandLine {
   std::vector<Override> overrides;
 };
 
-// `args` without the program's name. kConfig says what is wrong.
+// `args` must not include the program's name. Errors are kConfig.
 Result<CommandLine> ParseCommandLine(std::span<const std::string> args);
+
+// Returns the arguments with kMaskedArgument in place of each secret.
+std::vector<std::string> MaskSecrets(std::span<const std::string> args);
 
 // Removes --restore-from and its companions from arguments that ParseCommandLine has accepted.
 void RemoveRestoreArgs(std::vector<std::string>* args);
 
 // Returns the text of --help, which fits on a screen of 24 lines and 80 columns.
 std::string UsageText();
-// Returns a configuration file with every option that has an effect, set to its default.
-// utils/generate_reference.py parses this text.
+// Returns a configuration file with every option that has an effect, set to its default. The basic options come
+// first. utils/generate_reference.py parses this text.
 std::string AllOptionsAsFile();
 
 }  // namespace kiwi::config

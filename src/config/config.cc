@@ -5,24 +5,11 @@
 #include <algorithm>
 #include <iterator>
 
-#include "config/checks.h"
-#include "config/ini_file.h"
-#include "config/loader.h"
 #include "config/rewrite.h"
-#include "config/secrets.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::config {
 namespace {
-
-// The files that other parts read at each start.
-constexpr std::string_view kInputFiles[] = {
-    "aclfile",           "raft.size-file",       "storage.encryption-key-file", "tls-cert-file",
-    "tls-key-file",      "tls-client-cert-file", "tls-client-key-file",         "tls-ca-cert-file",
-    "tls-dh-params-file"};
-
-constexpr size_t kUsers = IndexOf("user");
-constexpr size_t kPassword = IndexOf("requirepass");
 
 Status Error(std::string message) { return {StatusCode::kConfig, std::move(message)}; }
 
@@ -33,10 +20,10 @@ std::optional<SetError> Blame(Config::NameValues pairs, ptrdiff_t position, cons
                   .reason = std::string(status.message())};
 }
 
-// Returns what a start from the text of a configuration file finds for the option.
+// Returns the value that the text of a configuration file gives the option.
 Value ValueInFile(std::string_view text, size_t option) {
   Loader loader;
-  (void)loader.ReadText(text, "");  // The rewrite refuses a text that is wrong.
+  (void)loader.ReadText(text, "");  // RewriteText reports an invalid text.
   return loader.Values()[option];
 }
 
@@ -54,7 +41,7 @@ Config::Config() {
   MutexLock lock(mu_);
   const auto defaults = DefaultValues();
   values_.assign(defaults.begin(), defaults.end());
-  places_.resize(kOptionCount);
+  places_.resize(Options().size());
   origin_ = kCommandLine;
 }
 
@@ -67,14 +54,15 @@ Result<std::unique_ptr<Config>> Config::Load(const std::string& file,
   }
   const Environment environment = ReadEnvironment();
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Config> config,
-                        Read(text, file, overrides, environment.variables));
+                        ReadSources(text, file, overrides, environment.variables));
   std::ranges::copy(environment.warnings, std::back_inserter(config->warnings_));
-  for (size_t option = 0; option < kOptionCount; ++option) {
-    if (kOptions[option].MayBeExternal()) KIWI_RETURN_IF_ERROR(config->ReadSecretFile(option));
+  for (size_t option = 0; option < Options().size(); ++option) {
+    if (HasFileOption(Options()[option])) KIWI_RETURN_IF_ERROR(config->ReadSecretFile(option));
   }
-  for (const std::string_view name : kInputFiles) {
-    const std::string path = config->At(IndexOf(name)).text;
-    KIWI_RETURN_IF_ERROR(CheckRereadable(path).WithContext(config->Where(name)));
+  for (const OptionSpec& row : Options()) {
+    if (!row.Has(kReread)) continue;
+    KIWI_RETURN_IF_ERROR(
+        CheckRereadable(config->GetText(row.full_name)).WithContext(config->Where(row.full_name)));
   }
   KIWI_RETURN_IF_ERROR(config->CheckConflicts());
   return config;
@@ -82,14 +70,14 @@ Result<std::unique_ptr<Config>> Config::Load(const std::string& file,
 
 Result<std::unique_ptr<Config>> Config::Parse(std::string_view text, const std::string& path,
                                               std::span<const Override> overrides) {
-  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Config> config, Read(text, path, overrides, {}));
+  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Config> config, ReadSources(text, path, overrides, {}));
   KIWI_RETURN_IF_ERROR(config->CheckConflicts());
   return config;
 }
 
-Result<std::unique_ptr<Config>> Config::Read(std::string_view text, const std::string& path,
-                                             std::span<const Override> overrides,
-                                             std::span<const Variable> variables) {
+Result<std::unique_ptr<Config>> Config::ReadSources(std::string_view text, const std::string& path,
+                                                    std::span<const Override> overrides,
+                                                    std::span<const Variable> variables) {
   Loader loader;
   KIWI_RETURN_IF_ERROR(loader.ReadText(text, path));
   KIWI_RETURN_IF_ERROR(loader.ReadOverrides(overrides));
@@ -109,14 +97,14 @@ Result<std::unique_ptr<Config>> Config::Read(std::string_view text, const std::s
 }
 
 Status Config::ReadSecretFile(size_t option) {
-  const OptionSpec& row = kOptions[option];
+  const OptionSpec& row = Options()[option];
   MutexLock lock(mu_);
-  const std::string& path = values_[FileOptionOf(option)].text;
+  const std::string& path = values_[option + 1].text;
   if (path.empty()) return {};
-  const std::string where = WhereLocked(FileOptionOf(option), std::nullopt);
+  const std::string where = WhereLocked(option + 1);
   if (!values_[option].text.empty()) {
     return Error(fmt::format("{}: {} is set as well ({}); allowed: one of the two", where,
-                             DisplayName(row), places_[option]));
+                             row.shown_name(), places_[option]));
   }
   KIWI_RETURN_IF_ERROR(CheckRereadable(path).WithContext(where));
   const Result<std::string> text = ReadConfigFile(path);
@@ -133,37 +121,29 @@ Status Config::CheckConflicts() const {
   MutexLock lock(mu_);
   const auto conflict = FindConflict(values_);
   if (!conflict) return {};
-  return Error(fmt::format("{}: {}{}{}", WhereLocked(conflict->option, conflict->with),
+  return Error(fmt::format("{}: {}{}{}", WhereLocked(IndexOf(conflict->option), conflict->with),
                            conflict->reason,
                            conflict->allowed.empty() ? "" : "; allowed: ", conflict->allowed));
 }
 
-std::string Config::WhereLocked(size_t option, std::optional<size_t> with) const {
-  const OptionSpec& row = kOptions[option];
+std::string Config::WhereLocked(size_t option, std::string_view with) const {
+  const OptionSpec& row = Options()[option];
   const std::string_view value = row.Has(kSecret) ? kHidden : values_[option].text;
   std::string place = places_[option];
   const bool given = !place.empty();
-  if (!given && with) place = places_[*with];
+  if (!given && !with.empty()) place = places_[IndexOf(with)];
   return fmt::format("{}: [{}] {} = {}{}", place.empty() ? origin_ : place, row.section, row.name,
                      value, given ? "" : " (the default)");
 }
 
 std::string Config::Where(std::string_view name) const {
-  const size_t option = IndexOf(name);
-  KIWI_CHECK(option < kOptionCount, "the place of an option that does not exist");
   MutexLock lock(mu_);
-  return WhereLocked(option, std::nullopt);
+  return WhereLocked(IndexOf(name));
 }
 
 Value Config::At(size_t option) const {
   MutexLock lock(mu_);
   return values_[option];
-}
-
-int64_t Config::GetNumber(std::string_view name) const {
-  const size_t option = IndexOf(name);
-  KIWI_CHECK(option < kOptionCount, "no option is shown under this name");
-  return At(option).number;
 }
 
 std::vector<Value> Config::ValuesInForce() const {
@@ -174,20 +154,20 @@ std::vector<Value> Config::ValuesInForce() const {
   }
   for (const auto& [name, number] : in_force_()) {
     const size_t option = IndexOf(name);
-    auto value = ParseNumber(kOptions[option], number);
+    auto value = ParseNumber(Options()[option], number);
     if (value.ok()) values[option] = std::move(value).value();
   }
   return values;
 }
 
 std::string Config::Shown(size_t option, const Value& value) const {
-  if (kOptions[option].Has(kSecret) && !kOptions[option].Has(kShown)) return {};
-  if (option == kPassword && !password_in_force_(value.text)) return {};
+  if (Options()[option].Has(kSecret) && !Options()[option].Has(kShown)) return {};
+  if (option == IndexOf("requirepass") && !password_in_force_(value.text)) return {};
   return value.text;
 }
 
-std::optional<std::string> Config::Find(std::string_view name) const {
-  const auto option = FindOption(name);
+std::optional<std::string> Config::Find(std::string_view spelling) const {
+  const auto option = FindOption(spelling);
   if (!option) return std::nullopt;
   return Shown(*option, ValuesInForce()[*option]);
 }
@@ -195,10 +175,10 @@ std::optional<std::string> Config::Find(std::string_view name) const {
 std::vector<std::pair<std::string, std::string>> Config::List() const {
   std::vector<std::pair<std::string, std::string>> list;
   const std::vector<Value> values = ValuesInForce();
-  for (size_t i = 0; i < kOptionCount; ++i) {
+  for (size_t i = 0; i < Options().size(); ++i) {
     const std::string shown = Shown(i, values[i]);
-    list.emplace_back(DisplayName(kOptions[i]), shown);
-    if (!kOptions[i].alias.empty()) list.emplace_back(kOptions[i].alias, shown);
+    list.emplace_back(Options()[i].shown_name(), shown);
+    if (!Options()[i].alias.empty()) list.emplace_back(Options()[i].alias, shown);
   }
   return list;
 }
@@ -208,16 +188,17 @@ std::optional<SetError> Config::ParseAll(NameValues pairs, std::vector<size_t>* 
   const auto fail = [](std::string_view name, std::string_view reason) {
     return SetError{.name = std::string(name), .reason = std::string(reason)};
   };
-  // Names are judged before values, as in Redis.
+  // As in Redis, all names are checked before any value.
   for (const auto& pair : pairs) {
     const std::string_view name = pair.first;
     const auto option = FindOption(name);
     if (!option) return SetError{.unknown = true, .name = std::string(name), .reason = {}};
-    if (!kOptions[*option].Has(kMutable)) {
+    if (!Options()[*option].Has(kMutable)) {
       const Value& current = (*values)[*option];
-      const auto value = ParseValueText(kOptions[*option], pair.second, /*verbatim=*/true, current);
-      // A secret that was guessed is refused like any other.
-      const bool secret = kOptions[*option].Has(kSecret) && !current.text.empty();
+      const auto value =
+          ParseValueText(Options()[*option], pair.second, /*verbatim=*/true, current);
+      // Accepting the current value would confirm a guess at a secret.
+      const bool secret = Options()[*option].Has(kSecret) && !current.text.empty();
       if (!value.ok() || value->text != current.text || secret) {
         return fail(name, "can't set immutable config");
       }
@@ -230,15 +211,15 @@ std::optional<SetError> Config::ParseAll(NameValues pairs, std::vector<size_t>* 
   for (size_t i = 0; i < pairs.size(); ++i) {
     Value& current = (*values)[(*touched)[i]];
     auto value =
-        ParseValueText(kOptions[(*touched)[i]], pairs[i].second, /*verbatim=*/true, current);
+        ParseValueText(Options()[(*touched)[i]], pairs[i].second, /*verbatim=*/true, current);
     if (!value.ok()) return fail(pairs[i].first, value.status().message());
     current = std::move(value).value();
-    if (IsRedisPath(kOptions[(*touched)[i]]))
+    if (Options()[(*touched)[i]].Has(kPath))
       current.text = ResolvePath(working_directory_, current.text);
   }
   const auto conflict = FindConflict(*values);
   if (!conflict) return std::nullopt;
-  return fail(DisplayName(kOptions[conflict->option]), conflict->reason);
+  return fail(conflict->option, conflict->reason);
 }
 
 std::optional<SetError> Config::Notify(NameValues pairs, std::vector<const Listener*>* called) {
@@ -257,7 +238,7 @@ std::optional<SetError> Config::Commit(NameValues pairs) const {
     return std::ranges::find(being_set_, option) - being_set_.begin();
   };
   const ptrdiff_t none = std::ssize(being_set_);
-  const ptrdiff_t password = position(kPassword);
+  const ptrdiff_t password = position(IndexOf("requirepass"));
   ptrdiff_t replicated = none;
   for (const auto& [name, value] : in_force_())
     replicated = std::min(replicated, position(IndexOf(name)));
@@ -296,7 +277,7 @@ std::optional<SetError> Config::SetLocked(NameValues pairs) {
     MutexLock lock(mu_);
     values_ = before;
   }
-  // They have accepted the old values before.
+  // The listeners have accepted the old values before, so errors are ignored.
   for (const Listener* const listener : called) (void)(*listener)(*this);
   return error;
 }
@@ -305,18 +286,15 @@ bool Config::IsBeingSet(std::string_view name) const {
   return std::ranges::count(being_set_, IndexOf(name)) != 0;
 }
 
-void Config::OnChange(std::string_view name, Listener listener) {
-  OnChange({name}, std::move(listener));
+void Config::OnChange(std::initializer_list<std::string_view> names, Listener listener) {
+  Rows rows;
+  for (const std::string_view name : names) rows.push_back(Options()[IndexOf(name)]);
+  Subscribe(rows, std::move(listener));
 }
 
-void Config::OnChange(std::initializer_list<std::string_view> names, Listener listener) {
-  Subscription subscription;
-  for (const std::string_view name : names) {
-    const size_t option = IndexOf(name);
-    KIWI_CHECK(option < kOptionCount, "a listener of an option that does not exist");
-    subscription.options.push_back(option);
-  }
-  subscription.listener = std::move(listener);
+void Config::Subscribe(const Rows& rows, Listener listener) {
+  Subscription subscription{.options = {}, .listener = std::move(listener)};
+  for (const OptionSpec& row : rows) subscription.options.push_back(IndexOf(row.full_name));
   MutexLock lock(set_mu_);
   subscriptions_.push_back(std::move(subscription));
 }
@@ -324,7 +302,7 @@ void Config::OnChange(std::initializer_list<std::string_view> names, Listener li
 // Values that agree now may contradict the environment or the command line at the next start.
 Status Config::CheckNextStart(std::string_view text) const {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<Config> next,
-                        Read(text, file_, overrides_, variables_));
+                        ReadSources(text, file_, overrides_, variables_));
   for (const size_t option : external_) {
     if (std::ranges::count(next->external_, option) != 0) continue;  // A variable has set it again.
     Value secret = At(option);
@@ -338,7 +316,7 @@ Status Config::Rewrite() {
   MutexLock set_lock(set_mu_);
   if (file_.empty()) return {StatusCode::kNotFound, "The server is running without a config file"};
   std::vector<Value> values = ValuesInForce();
-  if (users_in_force_) values[kUsers] = LinesValue(users_in_force_());
+  if (users_in_force_) values[IndexOf("user")] = LinesValue(users_in_force_());
   std::string text;
   if (storage::Exists(file_)) {
     KIWI_ASSIGN_OR_RETURN(text, ReadConfigFile(file_));

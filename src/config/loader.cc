@@ -2,25 +2,23 @@
 
 #include <glob.h>
 #include <spdlog/fmt/fmt.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
+#include <map>
+#include <optional>
 #include <sstream>
 #include <utility>
 
+#include "base/process.h"
 #include "base/split_args.h"
 #include "base/text.h"
-#include "config/ini_file.h"
-#include "config/option_table.h"
-#include "config/secrets.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::config {
 namespace {
 
-constexpr size_t kDirOption = IndexOf("dir");
-constexpr size_t kSaveOption = IndexOf("save");
-constexpr size_t kUserOption = IndexOf("user");
 constexpr int kIncludedFilesMax = 1000;
 
 Status Refusal(std::string message) { return {StatusCode::kConfig, std::move(message)}; }
@@ -42,13 +40,13 @@ Status UnknownKey(const std::string& where, IniEntry entry) {
   const auto elsewhere = FindOption(entry.key);
   if (elsewhere) {
     return Refusal(fmt::format("{}: [{}] {}: this key belongs to section [{}]", where,
-                               entry.section, entry.key, kOptions[*elsewhere].section));
+                               entry.section, entry.key, Options()[*elsewhere].section));
   }
   return Refusal(fmt::format("{}: [{}] {}: unknown key{}", where, entry.section, entry.key,
                              DidYouMean(NearestOption(entry.section, entry.key))));
 }
 
-// Returns why a directive or a flag of this name, which is no option, is refused.
+// Returns the error for a directive or a flag that names no option.
 std::string WhyUnknown(const std::string& name) {
   if (name == "loadmodule") return "Kiwi cannot load modules";
   if (name == "sentinel") {
@@ -93,13 +91,71 @@ Result<std::vector<std::string>> ExpandPattern(const std::string& pattern) {
   return paths;
 }
 
+constexpr std::string_view kVariablePrefix = "KIWI_";
+
+// For a service named kiwi or kiwi-metrics, Kubernetes gives each pod of the namespace variables such
+// as KIWI_PORT=tcp://10.0.0.1:6379, KIWI_PORT_6379_TCP_ADDR and KIWI_METRICS_SERVICE_HOST.
+bool IsServiceLink(std::string_view name, std::string_view text) {
+  if (!name.ends_with("_PORT")) return false;
+  return text.starts_with("tcp://") || text.starts_with("udp://") || text.starts_with("sctp://");
+}
+
+// Docker's --link sets the same variables, and KIWI_NAME.
+bool IsServiceDetail(std::string_view name) {
+  return name == "KIWI_NAME" || name.find("_SERVICE_") != std::string_view::npos ||
+         name.find("_PORT_") != std::string_view::npos;
+}
+
+// Returns the variables whose names begin with the prefix, except for links to services.
+std::map<std::string, std::string> PrefixedVariables() {
+  std::map<std::string, std::string> found;
+  for (char** next = environ; *next != nullptr; ++next) {
+    const std::string_view entry = *next;
+    const size_t equals = entry.find('=');
+    if (!entry.starts_with(kVariablePrefix) || equals == std::string_view::npos) continue;
+    const std::string_view name = entry.substr(0, equals);
+    const std::string_view text = entry.substr(equals + 1);
+    if (!text.empty() && !IsServiceLink(name, text)) found.emplace(name, text);
+  }
+  return found;
+}
+
+// Other programs use the prefix as well, so only a name that is close to an option's is suspect.
+std::optional<size_t> OptionMeantBy(const std::string& name) {
+  constexpr size_t kLettersMin = 4;  // A shorter word is close to anything short.
+  std::string words = name.substr(kVariablePrefix.size());
+  if (words.size() < kLettersMin || IsServiceDetail(name)) return std::nullopt;
+  if (words.starts_with("CTL_")) return std::nullopt;  // A flag of kiwi-ctl.
+  std::ranges::replace(words, '_', '-');
+  // A flag may name the section of one of Redis's options, but a variable may not.
+  if (const size_t dash = words.find('-'); dash != std::string::npos) {
+    if (const auto option = FindOption(std::string(words).replace(dash, 1, "."))) return option;
+  }
+  const std::string nearest = NearestOption(words);
+  return nearest.empty() ? std::nullopt : FindOption(nearest);
+}
+
 }  // namespace
 
-bool IsRedisPath(const OptionSpec& row) {
-  const std::string_view name = row.name;
-  if (row.Has(kOwn)) return false;
-  if (name.starts_with("tls-")) return name.ends_with("-file") || name.ends_with("-dir");
-  return name == "aclfile" || name == "logfile" || name == "pidfile" || name == "unixsocket";
+Environment ReadEnvironment() {
+  Environment environment;
+  std::map<std::string, std::string> unclaimed = PrefixedVariables();
+  // If two options map to one variable, the first gets it, so log.format wins over Valkey's log-format.
+  for (size_t option = 0; option < Options().size() && !unclaimed.empty(); ++option) {
+    const auto found = unclaimed.extract(VariableName(option));
+    if (found.empty()) continue;
+    const bool secret = Options()[option].Has(kSecret);
+    environment.variables.push_back(
+        {.option = option, .text = secret ? ReadSecretVariable(found.key()) : found.mapped()});
+  }
+  for (const auto& variable : unclaimed) {
+    const auto meant = OptionMeantBy(variable.first);
+    if (!meant) continue;
+    environment.warnings.push_back(
+        fmt::format("ignoring an environment variable that names no option name={} nearest={}",
+                    variable.first, VariableName(*meant)));
+  }
+  return environment;
 }
 
 std::string ResolvePath(const std::string& folder, const std::string& path) {
@@ -107,7 +163,8 @@ std::string ResolvePath(const std::string& folder, const std::string& path) {
   return storage::AbsolutePath(folder + "/" + path);
 }
 
-Loader::Loader() : values_(DefaultValues().begin(), DefaultValues().end()), places_(kOptionCount) {}
+Loader::Loader()
+    : values_(DefaultValues().begin(), DefaultValues().end()), places_(Options().size()) {}
 
 Status Loader::ReadText(std::string_view text, const std::string& path) {
   if (!IsRedisConf(text)) return ReadIni(text, path);
@@ -124,12 +181,12 @@ Status Loader::ReadText(std::string_view text, const std::string& path) {
 Status Loader::ReadIni(std::string_view text, const std::string& path) {
   const auto entries = ParseIni(text);
   if (!entries.ok()) return Refusal(fmt::format("{}:{}", path, entries.status().message()));
-  std::vector<bool> seen(kOptionCount);
+  std::vector<bool> seen(Options().size());
   for (const IniEntry& entry : *entries) {
     const std::string where = fmt::format("{}:{}", path, entry.line);
     const auto option = FindOption(entry.section, entry.key);
     if (!option) return UnknownKey(where, entry);
-    const OptionSpec& row = kOptions[*option];
+    const OptionSpec& row = Options()[*option];
     if (seen[*option] && row.type != OptionType::kLines) {
       return Refusal(fmt::format("{}: [{}] {}: set twice, first at {}", where, entry.section,
                                  entry.key, places_[*option]));
@@ -159,9 +216,9 @@ Status Loader::ReadDirective(const Directive& directive, const std::string& path
   if (directive.name == "include") return Include(words, where);
   const auto option = FindOption(directive.name);
   if (!option) return refuse(WhyUnknown(directive.name));
-  const OptionSpec& row = kOptions[*option];
-  // A template that has lost its password must not start a server without one.
-  if (words.empty() && *option != kSaveOption) return refuse("wrong number of arguments");
+  const OptionSpec& row = Options()[*option];
+  // A bare `requirepass`, as a broken template leaves it, must not start a server without a password.
+  if (words.empty() && *option != IndexOf("save")) return refuse("wrong number of arguments");
   auto value = ParseValueText(row, directive.arguments, /*verbatim=*/false, values_[*option]);
   if (!value.ok()) return refuse(WhyWrong(row, value.status()));
   Store(*option, std::move(value).value(), path, where);
@@ -181,7 +238,7 @@ Status Loader::ReadOverride(const Override& given) {
   if (name == "include") return Include(given.words, place);
   const auto option = FindOption(name);
   if (!option) return Refusal(fmt::format("{}: --{}: {}", place, given.name, WhyUnknown(name)));
-  const OptionSpec& row = kOptions[*option];
+  const OptionSpec& row = Options()[*option];
   auto value = ParseArguments(row, given.words, values_[*option]);
   if (!value.ok()) {
     return Refusal(fmt::format("{}: --{} {}: [{}] {}: {}", place, given.name,
@@ -194,7 +251,7 @@ Status Loader::ReadOverride(const Override& given) {
 
 Status Loader::ReadVariables(std::span<const Variable> variables) {
   for (const auto& [option, text] : variables) {
-    if (kOptions[option].type == OptionType::kLines) {
+    if (Options()[option].type == OptionType::kLines) {
       std::istringstream lines(text);
       for (std::string line; std::getline(lines >> std::ws, line);) {
         KIWI_RETURN_IF_ERROR(ReadVariable(option, line));
@@ -208,10 +265,10 @@ Status Loader::ReadVariables(std::span<const Variable> variables) {
 }
 
 Status Loader::ReadVariable(size_t option, const std::string& text) {
-  const OptionSpec& row = kOptions[option];
+  const OptionSpec& row = Options()[option];
   const std::string place = "environment variable " + VariableName(option);
-  auto value = row.MayBeExternal() ? ParseSecret(row, text)
-                                   : ParseArguments(row, std::span(&text, 1), values_[option]);
+  auto value = HasFileOption(row) ? ParseSecret(row, text)
+                                  : ParseArguments(row, std::span(&text, 1), values_[option]);
   if (!value.ok()) {
     return Refusal(fmt::format("{}: [{}] {} = {}: {}", place, row.section, row.name,
                                row.Has(kSecret) ? kHidden : text, WhyWrong(row, value.status())));
@@ -244,8 +301,8 @@ Status Loader::IncludeFile(const std::string& path) {
 }
 
 void Loader::Store(size_t option, Value value, const std::string& source, std::string place) {
-  if (option == kSaveOption) value = WithSavePoints(values_[option], value);
-  if (option == kUserOption && value.words.size() > user_sources_.size()) {
+  if (option == IndexOf("save")) value = WithSavePoints(values_[option], value);
+  if (option == IndexOf("user") && value.words.size() > user_sources_.size()) {
     value = WithoutOverriddenUser(value, source);
   }
   values_[option] = std::move(value);
@@ -269,13 +326,13 @@ Value Loader::WithoutOverriddenUser(const Value& users, const std::string& sourc
 }
 
 std::string Loader::WorkingDirectory() const {
-  return has_redis_conf_ && !places_[kDirOption].empty() ? values_[kDirOption].text : "";
+  return has_redis_conf_ && !places_[IndexOf("dir")].empty() ? values_[IndexOf("dir")].text : "";
 }
 
 std::vector<Value> Loader::Values() const {
   std::vector<Value> values = values_;
-  for (size_t i = 0; i < kOptionCount; ++i) {
-    if (IsRedisPath(kOptions[i])) values[i].text = ResolvePath(WorkingDirectory(), values[i].text);
+  for (size_t i = 0; i < Options().size(); ++i) {
+    if (Options()[i].Has(kPath)) values[i].text = ResolvePath(WorkingDirectory(), values[i].text);
   }
   return values;
 }
@@ -283,8 +340,8 @@ std::vector<Value> Loader::Values() const {
 std::vector<std::string> Loader::Warnings() const {
   std::vector<std::string> warnings;
   std::vector<std::string_view> ignored;
-  for (size_t i = 0; i < kOptionCount; ++i) {
-    if (kOptions[i].Has(kNoEffect) && !places_[i].empty()) ignored.push_back(kOptions[i].name);
+  for (size_t i = 0; i < Options().size(); ++i) {
+    if (Options()[i].Has(kNoEffect) && !places_[i].empty()) ignored.push_back(Options()[i].name);
   }
   if (!ignored.empty()) {
     warnings.push_back(fmt::format(
@@ -297,8 +354,7 @@ std::vector<std::string> Loader::Warnings() const {
   if (expects_others && places_[IndexOf("bind")].empty()) {
     warnings.emplace_back(
         "bind is not set, so only this machine can connect; set bind to \"* -::*\" to listen on "
-        "all "
-        "addresses, as Redis does");
+        "all addresses, as Redis does");
   }
   return warnings;
 }

@@ -1,5 +1,4 @@
-// Collects the values of a start: the defaults, the files in either form, the environment and the
-// command line.
+// Collects the values with which a server starts, from the defaults, the files, the environment and the command line.
 #pragma once
 
 #include <span>
@@ -9,20 +8,31 @@
 
 #include "base/status.h"
 #include "config/command_line.h"
-#include "config/environment.h"
-#include "config/redis_conf.h"
-#include "config/value.h"
+#include "config/file.h"
+#include "config/table.h"
 
 namespace kiwi::config {
 
 // Messages show this in place of a secret.
 inline constexpr std::string_view kHidden = "…";
-// This is the place of the options that are given as flags.
+// The place that messages give for a flag.
 inline constexpr std::string_view kCommandLine = "command line";
 
-// Returns true for the options of Redis that name a file or a folder, apart from `dir`.
-bool IsRedisPath(const OptionSpec& row);
-// Makes a relative path absolute, starting from `folder`, unless that is empty.
+struct Variable {
+  size_t option = 0;
+  std::string text;  // Never empty.
+};
+
+struct Environment {
+  std::vector<Variable> variables;    // In the order of Options().
+  std::vector<std::string> warnings;  // Log lines about variables that look misspelled.
+};
+
+// Reads the environment of this process, and hides its secrets from the process list. Skips empty variables, and those
+// that Kubernetes adds for services. Call it before threads start.
+Environment ReadEnvironment();
+
+// Resolves a relative path against `folder`. Returns the path unchanged if `folder` is empty.
 std::string ResolvePath(const std::string& folder, const std::string& path);
 
 // Not thread-safe. Errors are kConfig, and name the place, the option and what is allowed.
@@ -33,11 +43,11 @@ class Loader {
   // Reads the text of a file, and the files that it includes. `path` is for messages.
   Status ReadText(std::string_view text, const std::string& path);
   Status ReadOverrides(std::span<const Override> overrides);
-  // Call it last. It leaves alone what the command line has set, but adds to repeatable options.
+  // Call it last. Variables do not override flags, but do add lines to repeatable options.
   Status ReadVariables(std::span<const Variable> variables);
 
-  // Returns the values by index into kOptions. After a file in Redis's form, the paths of Redis's
-  // options start from `dir`, because Redis makes that its working directory.
+  // Returns the values by index into Options(). If a file in Redis's form was read, kPath options
+  // start from `dir`, because Redis makes that its working directory.
   std::vector<Value> Values() const;
   // Returns the folder from which these paths start, or an empty string for that of the process.
   std::string WorkingDirectory() const;
@@ -62,8 +72,8 @@ class Loader {
   std::vector<Value> values_;
   std::vector<std::string> places_;
   std::vector<size_t> from_environment_;
-  std::vector<std::string> user_sources_;  // Holds the source of each `user` line.
-  std::vector<std::string> open_files_;    // These files are being read, the outermost first.
+  std::vector<std::string> user_sources_;  // The source of each `user` line.
+  std::vector<std::string> open_files_;    // The files being read, outermost first.
   int included_files_ = 0;
   bool has_redis_conf_ = false;
 };

@@ -1,11 +1,21 @@
-// One row of the option table: all that is known of an option is in it. Parsing, CONFIG GET / SET /
-// REWRITE, the start-up messages and the check of conf/kiwi.conf follow from the rows.
+// Declares options. A feature lists its options in a function that takes its options struct and returns one row for
+// each field:
+//
+//   config::Rows FeedRows(FeedOptions& o) {
+//     using namespace config;
+//     return {Int("network.repl-backlog-ttl", &o.backlog_ttl_s, "3600", 0, kNoLimit, kRedis | kMutable, "Help.")};
+//   }
+//
+// The files, the environment, the command line, CONFIG and the reference all follow from the rows. This header needs
+// no library, so any folder may include it.
 #pragma once
 
 #include <cstdint>
 #include <limits>
 #include <string>
 #include <string_view>
+#include <type_traits>
+#include <vector>
 
 namespace kiwi::config {
 
@@ -17,24 +27,28 @@ enum class OptionType : uint8_t {
   kOctal,           // a file mode
   kEnum,            // one of `choices`
   kEnumSet,         // one or more of `choices`
-  kString,          // any single value; quoted where it holds blanks
+  kString,          // any single value
   kWords,           // any number of values
-  kIntegers,        // exactly `words` integers from min to max, in ascending order
-  kEvents,          // keyspace event classes, as notify-keyspace-events takes them
+  kIntegers,        // three integers from min to max, in ascending order
+  kEvents,          // letters of kEventClasses
   kPercentiles,     // numbers from 0 to 100
   kSavePoints,      // pairs of seconds and changes
-  kLines,           // text that may stand in the file several times; each adds one
-  kOutputLimits,    // class, hard limit, soft limit, soft seconds; any of the three classes
+  kLines,           // text; each repetition of the option adds a line
+  kOutputLimits,    // class, hard limit, soft limit and soft seconds, for any of the three classes
 };
 
-enum OptionFlag : uint8_t {
-  kMutable = 1,   // CONFIG SET may change it at run time
-  kOwn = 2,       // a name of Kiwi's own: shown as section.name; Redis's names are shown bare
-  kNoEffect = 4,  // known to Redis's clients; Kiwi keeps the value and does nothing with it
-  // Messages, the process list, SLOWLOG and CONFIG GET hide the value. It may also come from the
-  // environment, or from a file. The table derives the option NAME-file for that file.
+enum OptionFlag : uint16_t {
+  kMutable = 1,  // CONFIG SET may change the option.
+  kRedis = 2,    // Redis has the option, so its name is shown without the section.
+  kBasic = 4,    // Most operators need the option, so the reference shows it first.
+  // Messages, the process list, SLOWLOG and CONFIG GET hide the value. The table adds an option NAME-file, which reads
+  // it from a file.
   kSecret = 8,
-  kShown = 16,  // CONFIG GET shows this secret, because Redis does
+  kShown = 16,        // CONFIG GET shows this secret, because Redis does.
+  kPath = 32,         // In a redis.conf, a relative path starts from `dir`.
+  kReread = 64,       // Each restart reads the named file again, so it must not be a pipe.
+  kNoEffect = 128,    // An option of Redis whose value is only checked and kept.
+  kRestricted = 256,  // Redis allows more values. The error about them quotes the help.
 };
 
 inline constexpr int64_t kNoLimit = std::numeric_limits<int64_t>::max();
@@ -42,96 +56,181 @@ inline constexpr int64_t kIntMax = std::numeric_limits<int32_t>::max();
 inline constexpr int64_t kUint32Max = std::numeric_limits<uint32_t>::max();
 inline constexpr int64_t kKiB = 1024;
 inline constexpr int64_t kMiB = 1024 * kKiB;
-inline constexpr int64_t kQueueMax = 1 << 24;
+
+// As a row's default, stands for the initializer of its field. For structs that are also used without a configuration.
+inline constexpr std::string_view kFromField = "<field>";
+
+// The classes of notify-keyspace-events, in the order in which Redis shows them. A stands for the first ten.
+inline constexpr std::string_view kEventClasses = "g$lshzxetdKEmnocaSTIV";
+
+// The client-output-buffer-limit of one class of clients. 0 means no limit.
+struct OutputLimit {
+  uint64_t hard_bytes = 0;
+  uint64_t soft_bytes = 0;
+  int64_t soft_seconds = 0;
+};
+
+struct OutputLimits {
+  OutputLimit normal;
+  OutputLimit replica;
+  OutputLimit pubsub;
+};
+
+struct Value {
+  std::string text = {};  // The canonical form, which CONFIG GET shows.
+  // The number, the index of the choice, or one bit for each of kEventClasses.
+  int64_t number = 0;
+  std::vector<std::string> words = {};  // For the types with several words or lines.
+  OutputLimits limits = {};             // For kOutputLimits.
+};
+
+// Points to the variable that an option sets. A number, a bool or an enum gets Value::number, so the choices of an
+// enum must be in the order of its constants. An option without a field is read by name.
+struct Field {
+  constexpr Field() = default;
+  template <typename T>
+  constexpr Field(T* variable)  // NOLINT(google-explicit-constructor)
+      : place(variable), store(Store<T>), load(Load<T>) {}
+
+  template <typename T>
+  static void Store(const Value& value, void* place) {
+    T& variable = *static_cast<T*>(place);
+    if constexpr (std::is_same_v<T, std::string>) {
+      variable = value.text;
+    } else if constexpr (std::is_same_v<T, std::vector<std::string>>) {
+      variable = value.words;
+    } else if constexpr (std::is_same_v<T, OutputLimits>) {
+      variable = value.limits;
+    } else {
+      variable = static_cast<T>(value.number);
+    }
+  }
+  template <typename T>
+  static void Load(const void* place, Value* value) {
+    if constexpr (std::is_same_v<T, std::string>) {
+      value->text = *static_cast<const T*>(place);
+    } else if constexpr (std::is_scalar_v<T>) {
+      value->number = static_cast<int64_t>(*static_cast<const T*>(place));
+    }
+  }
+
+  void* place = nullptr;
+  void (*store)(const Value&, void*) = nullptr;
+  void (*load)(const void*, Value*) = nullptr;
+};
+
+// Returns a field that is set by kConvert(value, variable). Its row cannot use kFromField.
+template <auto kConvert, typename T>
+Field Via(T* variable) {
+  Field field;
+  field.place = variable;
+  field.store = [](const Value& value, void* place) { kConvert(value, static_cast<T*>(place)); };
+  return field;
+}
 
 struct OptionSpec {
-  std::string_view section;
-  std::string_view name;
   OptionType type = OptionType::kString;
-  std::string_view fallback;  // the default, as it would stand in the file
-  uint8_t flags = 0;
+  std::string_view full_name = {};  // "section.name"
+  std::string_view section = {};
+  std::string_view name = {};
+  Field field = {};
+  std::string_view fallback = {};  // The default, as written in a file.
+  unsigned flags = 0;
   int64_t min = 0;
   int64_t max = kNoLimit;
-  std::string_view choices = {};                 // separated by '|'
-  std::string_view (*more_choices)() = nullptr;  // others, which depend on the program
-  std::string_view alias = {};  // an older name of it; with its section if that has changed
-  uint8_t words = 0;
-  std::string_view doc = {};  // one line; units and the meaning of special values included
+  std::string_view choices = {};                 // Separated by '|'.
+  std::string_view (*more_choices)() = nullptr;  // Choices that depend on the build.
+  std::string_view alias = {};                   // An older name, with its section if that differs.
+  std::string_view doc = {};                     // Help that includes units and special values.
+  std::string_view bound = {};                   // See AtMost and Below.
+  bool strict_bound = false;
 
-  std::string AllChoices() const {
-    return std::string(choices) +
-           (more_choices != nullptr ? "|" + std::string(more_choices()) : "");
-  }
   constexpr bool Has(OptionFlag flag) const { return (flags & flag) != 0; }
-  // Returns true if the value may come from a file of its own or from the environment. The file for
-  // `user` lines is the aclfile.
-  constexpr bool MayBeExternal() const {
-    return Has(kSecret) && !Has(kNoEffect) && type != OptionType::kLines;
+  // Returns the name that CONFIG GET shows: "port", "raft.fsync".
+  constexpr std::string_view shown_name() const { return Has(kRedis) ? name : full_name; }
+
+  // Return the row with the value of another option as its upper bound.
+  constexpr OptionSpec AtMost(std::string_view option) const {
+    OptionSpec row = *this;
+    row.bound = option;
+    return row;
   }
-  // More than one word may follow the name.
-  constexpr bool multi() const {
-    return type == OptionType::kWords || type == OptionType::kIntegers ||
-           type == OptionType::kEnumSet || type == OptionType::kPercentiles ||
-           type == OptionType::kSavePoints || type == OptionType::kLines ||
-           type == OptionType::kOutputLimits;
+  constexpr OptionSpec Below(std::string_view option) const {
+    OptionSpec row = AtMost(option);
+    row.strict_bound = true;
+    return row;
   }
 };
 
-// Makers of rows, so that a table reads as one. The section is put in by option_table.h.
-constexpr OptionSpec Bool(std::string_view name, std::string_view fallback, uint8_t flags,
-                          std::string_view doc, std::string_view alias = {}) {
-  return {.name = name,
-          .type = OptionType::kBool,
+using Rows = std::vector<OptionSpec>;
+
+// Describes values that are valid alone, but not together. Options are given by their shown names.
+struct Conflict {
+  std::string_view option;  // The option to change.
+  std::string reason;
+  std::string allowed = {};    // Empty if the reason says it.
+  std::string_view with = {};  // The other option. The message gives its line if `option` has none.
+};
+
+// The functions below make the rows. `name` is "section.name".
+
+constexpr OptionSpec Row(OptionType type, std::string_view name, Field field,
+                         std::string_view fallback, unsigned flags, std::string_view doc,
+                         std::string_view alias = {}) {
+  const size_t dot = name.rfind('.');
+  return {.type = type,
+          .full_name = name,
+          .section = name.substr(0, dot),
+          .name = name.substr(dot + 1),
+          .field = field,
           .fallback = fallback,
           .flags = flags,
           .alias = alias,
           .doc = doc};
 }
-constexpr OptionSpec Int(std::string_view name, std::string_view fallback, int64_t min, int64_t max,
-                         uint8_t flags, std::string_view doc, std::string_view alias = {}) {
-  return {.name = name,
-          .type = OptionType::kInt,
-          .fallback = fallback,
-          .flags = flags,
-          .min = min,
-          .max = max,
-          .alias = alias,
-          .doc = doc};
+constexpr OptionSpec Bool(std::string_view name, Field field, std::string_view fallback,
+                          unsigned flags, std::string_view doc, std::string_view alias = {}) {
+  return Row(OptionType::kBool, name, field, fallback, flags, doc, alias);
 }
-constexpr OptionSpec Bytes(std::string_view name, std::string_view fallback, int64_t min,
-                           int64_t max, uint8_t flags, std::string_view doc,
+constexpr OptionSpec Text(std::string_view name, Field field, std::string_view fallback,
+                          unsigned flags, std::string_view doc, std::string_view alias = {}) {
+  return Row(OptionType::kString, name, field, fallback, flags, doc, alias);
+}
+constexpr OptionSpec Words(std::string_view name, Field field, std::string_view fallback,
+                           unsigned flags, std::string_view doc, std::string_view alias = {}) {
+  return Row(OptionType::kWords, name, field, fallback, flags, doc, alias);
+}
+constexpr OptionSpec Int(std::string_view name, Field field, std::string_view fallback, int64_t min,
+                         int64_t max, unsigned flags, std::string_view doc,
+                         std::string_view alias = {}) {
+  OptionSpec row = Row(OptionType::kInt, name, field, fallback, flags, doc, alias);
+  row.min = min;
+  row.max = max;
+  return row;
+}
+constexpr OptionSpec Bytes(std::string_view name, Field field, std::string_view fallback,
+                           int64_t min, int64_t max, unsigned flags, std::string_view doc,
                            std::string_view alias = {}) {
-  return {.name = name,
-          .type = OptionType::kBytes,
-          .fallback = fallback,
-          .flags = flags,
-          .min = min,
-          .max = max,
-          .alias = alias,
-          .doc = doc};
+  OptionSpec row = Int(name, field, fallback, min, max, flags, doc, alias);
+  row.type = OptionType::kBytes;
+  return row;
 }
-constexpr OptionSpec Enum(std::string_view name, std::string_view fallback,
-                          std::string_view choices, uint8_t flags, std::string_view doc,
+constexpr OptionSpec Enum(std::string_view name, Field field, std::string_view fallback,
+                          std::string_view choices, unsigned flags, std::string_view doc,
                           std::string_view alias = {},
                           std::string_view (*more_choices)() = nullptr) {
-  return {.name = name,
-          .type = OptionType::kEnum,
-          .fallback = fallback,
-          .flags = flags,
-          .choices = choices,
-          .more_choices = more_choices,
-          .alias = alias,
-          .doc = doc};
+  OptionSpec row = Row(OptionType::kEnum, name, field, fallback, flags, doc, alias);
+  row.choices = choices;
+  row.more_choices = more_choices;
+  row.max = 0;
+  for (const char c : choices) row.max += c == '|' ? 1 : 0;
+  return row;
 }
-// Of a type that needs nothing more than its name.
-constexpr OptionSpec Of(OptionType type, std::string_view name, std::string_view fallback,
-                        uint8_t flags, std::string_view doc, std::string_view alias = {}) {
-  return {
-      .name = name, .type = type, .fallback = fallback, .flags = flags, .alias = alias, .doc = doc};
-}
-constexpr OptionSpec Text(std::string_view name, std::string_view fallback, uint8_t flags,
-                          std::string_view doc, std::string_view alias = {}) {
-  return Of(OptionType::kString, name, fallback, flags, doc, alias);
+constexpr OptionSpec EnumSet(std::string_view name, Field field, std::string_view fallback,
+                             std::string_view choices, unsigned flags, std::string_view doc) {
+  OptionSpec row = Enum(name, field, fallback, choices, flags, doc);
+  row.type = OptionType::kEnumSet;
+  return row;
 }
 
 }  // namespace kiwi::config

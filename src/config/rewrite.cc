@@ -5,10 +5,7 @@
 #include <map>
 #include <vector>
 
-#include "config/ini_file.h"
 #include "config/loader.h"
-#include "config/option_table.h"
-#include "config/redis_conf.h"
 
 namespace kiwi::config {
 namespace {
@@ -23,14 +20,14 @@ std::vector<std::string> Lines(std::string_view text) {
   return lines;
 }
 
-// Renames never change while the server runs, and a start refuses to do one twice. So those of the
-// command line stay out of the file.
-constexpr size_t kRenames = IndexOf("rename-command");
+// A rewrite leaves rename-command alone. It never changes at run time, and a rename that is both in the file and on the
+// command line would stop the next start.
+bool IsRewritten(size_t option) { return option != IndexOf("rename-command"); }
 
-// Longer lists go on in indented lines.
+// Longer lists continue in indented lines.
 constexpr size_t kLineBytes = 196;
 
-// "key = value" in as many lines as it takes.
+// Returns the INI lines for "key = value".
 std::vector<std::string> Spell(std::string_view key, const OptionSpec& row, const Value& value,
                                std::string_view comment) {
   const std::vector<std::string> words = FileWords(row, value);
@@ -55,11 +52,11 @@ std::vector<std::string> Spell(std::string_view key, const OptionSpec& row, cons
   return lines;
 }
 
-// What is to stand in place of some of the file's lines, by line number counted from 1.
+// Changes to a file, by line number counted from 1.
 struct Edits {
-  std::map<int, std::vector<std::string>> replaced;  // at this line (its old text goes)
-  std::map<int, std::vector<std::string>> added;     // behind this line
-  std::vector<bool> dropped;                         // by line number
+  std::map<int, std::vector<std::string>> replaced;
+  std::map<int, std::vector<std::string>> added;  // After the line.
+  std::vector<bool> dropped;
 };
 
 std::string Apply(const std::vector<std::string>& lines, const Edits& edits,
@@ -82,7 +79,7 @@ std::string Apply(const std::vector<std::string>& lines, const Edits& edits,
   return text;
 }
 
-// The line of each section's last entry, or of its header if it has none.
+// Returns the line of each section's last entry, or of its header if it has none.
 std::map<std::string, int, std::less<>> SectionEnds(const std::vector<std::string>& lines,
                                                     const std::vector<IniEntry>& entries) {
   std::map<std::string, int, std::less<>> ends;
@@ -99,19 +96,19 @@ std::map<std::string, int, std::less<>> SectionEnds(const std::vector<std::strin
   return ends;
 }
 
-// Returns the options for which a start from the text finds other values than these.
+// Returns the options whose values in `text` differ from `values`.
 Result<std::vector<size_t>> FindDifferences(std::string_view text, std::span<const Value> values) {
   Loader loader;
   KIWI_RETURN_IF_ERROR(loader.ReadText(text, "the configuration file"));
   const std::vector<Value> found = loader.Values();
   std::vector<size_t> options;
-  for (size_t i = 0; i < kOptionCount; ++i) {
-    if (i != kRenames && found[i].text != values[i].text) options.push_back(i);
+  for (size_t i = 0; i < Options().size(); ++i) {
+    if (IsRewritten(i) && found[i].text != values[i].text) options.push_back(i);
   }
   return options;
 }
 
-// Returns an error unless a start from the text finds these values.
+// Returns an error unless `text` loads as `values`.
 Status CheckReadsBack(std::string_view text, std::span<const Value> values) {
   if (text.size() > kMaxFileBytes) {
     return {StatusCode::kConfig,
@@ -122,7 +119,7 @@ Status CheckReadsBack(std::string_view text, std::span<const Value> values) {
   if (different.empty()) return {};
   return {StatusCode::kConfig,
           fmt::format("the value of {} cannot be written in a form that the server reads back",
-                      DisplayName(kOptions[different.front()]))};
+                      Options()[different.front()].shown_name())};
 }
 
 std::vector<std::string> SpellDirectives(const OptionSpec& row, const Value& value) {
@@ -130,7 +127,7 @@ std::vector<std::string> SpellDirectives(const OptionSpec& row, const Value& val
   if (row.type != OptionType::kLines) {
     lines = {lines.empty() ? "\"\"" : fmt::to_string(fmt::join(lines, " "))};
   }
-  for (std::string& line : lines) line.insert(0, DisplayName(row) + " ");
+  for (std::string& line : lines) line = fmt::format("{} {}", row.shown_name(), line);
   return lines;
 }
 
@@ -155,7 +152,7 @@ Result<std::string> RewriteDirectives(std::string_view text, std::span<const Val
   edits.dropped.resize(lines.size() + 1);
   std::vector<std::string> tail;
   for (const size_t option : different) {
-    const OptionSpec& row = kOptions[option];
+    const OptionSpec& row = Options()[option];
     const std::vector<int>& old = lines_of_options[option];
     for (const int line : old) edits.dropped[static_cast<size_t>(line)] = true;
     const bool at_end = placement == Placement::kAtEnd;
@@ -179,21 +176,21 @@ Result<std::string> RewriteIni(std::string_view text, std::span<const Value> val
   const std::span<const Value> defaults = DefaultValues();
   Edits edits;
   edits.dropped.resize(lines.size() + 1);
-  std::vector<bool> present(kOptionCount);
-  std::vector<Value> lines_written(defaults.begin(), defaults.end());  // of type kLines
+  std::vector<bool> present(Options().size());
+  std::vector<Value> lines_written(defaults.begin(), defaults.end());  // For kLines options.
   for (const IniEntry& entry : entries) {
     const auto option = FindOption(entry.section, entry.key);
-    if (!option || kOptions[*option].type != OptionType::kLines) continue;
+    if (!option || Options()[*option].type != OptionType::kLines) continue;
     Value& written = lines_written[*option];
-    written = ParseValueText(kOptions[*option], entry.value, /*verbatim=*/false, written).value();
+    written = ParseValueText(Options()[*option], entry.value, /*verbatim=*/false, written).value();
   }
   for (const IniEntry& entry : entries) {
     const auto option = FindOption(entry.section, entry.key);
-    if (!option || *option == kRenames) continue;
+    if (!option || !IsRewritten(*option)) continue;
     const bool again = present[*option];
     present[*option] = true;
-    const OptionSpec& row = kOptions[*option];
-    if (row.type == OptionType::kLines) {  // all of them at the place of the first
+    const OptionSpec& row = Options()[*option];
+    if (row.type == OptionType::kLines) {  // All lines go where the first one was.
       if (lines_written[*option].text == values[*option].text) continue;
       const auto all = Spell(entry.key, row, values[*option], "");
       edits.replaced[entry.line] = again ? std::vector<std::string>() : all;
@@ -214,9 +211,9 @@ Result<std::string> RewriteIni(std::string_view text, std::span<const Value> val
   const auto ends = SectionEnds(lines, entries);
   std::vector<std::string> tail;
   std::string_view tail_section;
-  for (size_t i = 0; i < kOptionCount; ++i) {
-    const OptionSpec& row = kOptions[i];
-    if (present[i] || i == kRenames || values[i].text == defaults[i].text) continue;
+  for (size_t i = 0; i < Options().size(); ++i) {
+    const OptionSpec& row = Options()[i];
+    if (present[i] || !IsRewritten(i) || values[i].text == defaults[i].text) continue;
     const std::vector<std::string> spelled = Spell(row.name, row, values[i], "");
     const auto end = ends.find(row.section);
     if (end == ends.end() && row.section != tail_section) {

@@ -1,4 +1,4 @@
-// CONFIG REWRITE: a configuration file brought up to date with the least change to its text.
+// Implements CONFIG REWRITE: updates the text of a configuration file with as few changes as possible.
 #pragma once
 
 #include <span>
@@ -6,15 +6,14 @@
 #include <string_view>
 
 #include "base/status.h"
-#include "config/value.h"
+#include "config/option.h"
 
 namespace kiwi::config {
 
-// `values` by index into kOptions. A line whose value still holds stays as it is, whatever its
-// spelling; others get the value; what the text does not have and is not the default is added at
-// the end of its section, or of a file in Redis's form. Included files are read, and never changed.
-// kConfig: the text is not a configuration file, or a start from the new one
-// would not find these values.
+// Returns `text` with `values`, which has an element for each of Options(). A line whose value is still right stays as
+// it is. A missing option with a value other than its default is added at the end of its section, or at the end of a
+// file in Redis's form. Included files are read but never changed. Returns kConfig if `text` is invalid, or if the
+// result would not load as `values`.
 Result<std::string> RewriteText(std::string_view text, std::span<const Value> values);
 
 }  // namespace kiwi::config

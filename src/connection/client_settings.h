@@ -8,6 +8,7 @@
 #include <cstdint>
 #include <functional>
 #include <map>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -15,27 +16,49 @@
 #include "base/mutex.h"
 #include "commands/core/command.h"
 #include "commands/core/session_view.h"
+#include "config/option.h"
 #include "runtime/priority.h"
 
 namespace kiwi::connection {
 
-// The client-output-buffer-limit of one class of clients. 0 means no limit.
-struct OutputLimit {
-  size_t hard_bytes = 0;
-  size_t soft_bytes = 0;
-  int64_t soft_seconds = 0;
+using config::OutputLimit;
+
+enum class DebugAccess : uint8_t { kNo, kYes, kLocal };
+
+struct ClientOptions {
+  int64_t timeout_s = 0;
+  size_t query_buffer_limit = 0;
+  config::OutputLimits output_limits;
+  size_t reply_backlog_bytes = 0;
+  bool reports_unknown = false;
+  commands::ReadConsistency reads;
+  DebugAccess debug_access = DebugAccess::kNo;
+  std::vector<std::string> renames;  // See commands::Renames.
 };
 
-enum class DebugAccess : uint8_t { kNo, kLocal, kYes };
+config::Rows ClientRows(ClientOptions& o);
+
+// The priorities of connections that have not used CLIENT PRIORITY.
+struct PriorityOptions {
+  runtime::Priority others = runtime::Priority::kNormal;
+  std::vector<std::string> high_commands;
+  std::vector<std::string> low_commands;
+  // Pairs of a user and a level. The level replaces `others`, and caps the priority of the user's commands.
+  std::vector<std::string> users;
+};
+
+config::Rows PriorityRows(PriorityOptions& o);
+std::optional<config::Conflict> FindConflict(const PriorityOptions& options);
 
 // The class is thread-safe.
 class ClientSettings {
  public:
   explicit ClientSettings(DebugAccess debug_access);
 
-  void SetTimeout(int64_t ms) { timeout_ms_ = ms; }
+  // Applies the options that may change at run time.
+  void SetOptions(const ClientOptions& options);
+
   int64_t timeout_ms() const { return timeout_ms_.load(kRelaxed); }
-  void SetQueryBufferLimit(size_t bytes) { query_buffer_limit_ = bytes; }
   size_t query_buffer_limit() const { return query_buffer_limit_.load(kRelaxed); }
   void SetOutputLimits(const OutputLimit& normal, const OutputLimit& pubsub,
                        const OutputLimit& replica);
@@ -43,37 +66,30 @@ class ClientSettings {
   OutputLimit pubsub_output_limit() const { return pubsub_output_.Get(); }
   OutputLimit replica_output_limit() const { return replica_output_.Get(); }
   // A connection runs no further requests while it has more bytes of unsent replies than this.
-  void SetReplyBacklog(size_t bytes) { reply_backlog_bytes_ = bytes; }
   size_t reply_backlog() const { return reply_backlog_bytes_.load(kRelaxed); }
   // maxmemory-clients in bytes; 0 means no limit.
   void SetClientsMemoryLimit(size_t bytes) { clients_memory_limit_ = bytes; }
   size_t clients_memory_limit() const { return clients_memory_limit_.load(kRelaxed); }
   // If on, a write with an unknown outcome gets an error reply. Otherwise its connection is closed.
-  void SetReportsUnknown(bool on) { reports_unknown_ = on; }
   bool reports_unknown() const { return reports_unknown_.load(kRelaxed); }
   bool DebugAllowed(bool local) const {
     return debug_access_ == DebugAccess::kYes || (debug_access_ == DebugAccess::kLocal && local);
   }
 
-  // Sets the priorities of connections that have not used CLIENT PRIORITY. `high` and `low` list
-  // full command names, and all other commands get `others`. A level in `users` replaces `others`
-  // for that user, and is also the highest priority of the user's commands.
-  using UserPriorities = std::map<std::string, runtime::Priority, std::less<>>;
-  void SetDefaultPriorities(runtime::Priority others, UserPriorities users,
-                            const std::vector<std::string>& high,
-                            const std::vector<std::string>& low) KIWI_EXCLUDES(mu_);
+  // The options must have no conflict.
+  void SetDefaultPriorities(const PriorityOptions& options) KIWI_EXCLUDES(mu_);
   // Returns the `table` argument of DefaultPriority for this user.
   size_t PriorityTableOf(std::string_view user) const KIWI_EXCLUDES(mu_);
   runtime::Priority DefaultPriority(const commands::Command& command, size_t table) const {
     return default_priorities_[table][static_cast<size_t>(command.id)].load(kRelaxed);
   }
   // The consistency of connections that have not used CLIENT CONSISTENCY.
-  void SetDefaultConsistency(commands::ReadConsistency reads) { default_consistency_ = reads; }
   commands::ReadConsistency default_consistency() const {
     return default_consistency_.load(kRelaxed);
   }
 
  private:
+  using UserPriorities = std::map<std::string, runtime::Priority, std::less<>>;
   static constexpr auto kRelaxed = std::memory_order_relaxed;
 
   struct AtomicOutputLimit {

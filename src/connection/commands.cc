@@ -102,8 +102,8 @@ void Hello(Context& ctx) {
   ctx.session->SetRespVersion(ctx.reply.resp3() ? 3 : 2);
   const ClusterState cluster = ctx.server->describe_cluster();
   WriteHello(ctx.session->id(), cluster.enabled ? "cluster" : "standalone",
-             cluster.leads() ? "master" : "replica", ctx.server->config->Get<"availability-zone">(),
-             ctx.reply);
+             cluster.leads() ? "master" : "replica",
+             ctx.server->config->GetText("availability-zone"), ctx.reply);
 }
 
 constexpr uint32_t kAnyState = kNoScript | kLoading | kStale | kFast | kNoAuth | kAllowBusy;

@@ -8,8 +8,8 @@
 #include <utility>
 
 #include "base/process.h"
-#include "config/ini_file.h"
-#include "config/secrets.h"
+#include "config/command_line.h"
+#include "config/file.h"
 #include "ctl/member.h"
 #include "ctl/output.h"
 

@@ -28,8 +28,8 @@
 #include "base/hash.h"
 #include "base/random.h"
 #include "base/status.h"
+#include "config/command_line.h"
 #include "config/config.h"
-#include "config/secrets.h"
 #include "ctl/cluster_client.h"
 #include "ctl/output.h"
 #include "ctl/shards/resharding.h"
@@ -296,7 +296,7 @@ std::string PasswordOf(const Node& node) {
   const auto line = config::ParseCommandLine(std::span(node.command).subspan(1));
   if (!line.ok()) return {};
   const auto loaded = config::Config::Load(*line);
-  return loaded.ok() ? (*loaded)->Get<"requirepass">() : std::string();
+  return loaded.ok() ? (*loaded)->GetText("requirepass") : std::string();
 }
 
 // Returns the options of a client of the cluster with this index.

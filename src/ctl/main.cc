@@ -25,7 +25,7 @@
 #include "base/build.h"
 #include "base/log.h"
 #include "base/process.h"
-#include "config/secrets.h"
+#include "config/command_line.h"
 #include "ctl/archiver.h"
 #include "ctl/backup.h"
 #include "ctl/cluster_client.h"

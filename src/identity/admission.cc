@@ -7,7 +7,7 @@
 #include <tuple>
 #include <vector>
 
-#include "config/members.h"
+#include "base/host.h"
 #include "raft/core/confchange.h"
 
 namespace kiwi::identity {
@@ -56,11 +56,9 @@ void AssignRoles(uint64_t voters_max, Ticket* record) {
 
 Status CheckAddresses(const raft::Membership& membership) {
   if (membership.members.size() == 1) return {};
-  const auto loopback = [](const raft::Member& m) {
-    return config::IsLoopbackAddress(m.raft_host);
-  };
+  const auto loopback = [](const raft::Member& m) { return IsLoopbackAddress(m.raft_host); };
   const auto remote = [&](const raft::Member& m) {
-    return config::IsNumericAddress(m.raft_host) && !loopback(m);
+    return IsNumericAddress(m.raft_host) && !loopback(m);
   };
   for (const raft::Member& member : membership.members) {
     KIWI_RETURN_IF_ERROR(CheckMember(member));

@@ -6,14 +6,12 @@
 #include <array>
 #include <limits>
 
-#include "config/members.h"
+#include "base/host.h"
 
 namespace kiwi::identity {
 namespace {
 
-bool IsReachableHost(const std::string& host) {
-  return !config::IsWildcardAddress(host) && config::IsHost(host);
-}
+bool IsReachableHost(const std::string& host) { return !IsWildcardAddress(host) && IsHost(host); }
 
 bool IsValid(const raft::Membership& membership) {
   return membership.members.size() <= kMembersMax && membership.Valid();

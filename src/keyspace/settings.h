@@ -1,13 +1,15 @@
 // The options that decide what applying a command does. They are cluster state, like the keys: changed
 // through the log (the internal write _config), kept in checkpoints and snapshots, and equal on all
 // nodes at one log index. An option that a write handler is to read gets a field here and a row in
-// kSettings; nothing else of the configuration is visible to handlers.
+// settings.cc; nothing else of the configuration is visible to handlers.
 #pragma once
 
 #include <cstdint>
 #include <limits>
+#include <span>
 #include <string_view>
 
+#include "config/option.h"
 #include "keyspace/access.h"
 
 namespace kiwi::keyspace {
@@ -50,7 +52,7 @@ constexpr bool CountsAccesses(EvictionPolicy policy) {
 }
 
 // The classes of notify-keyspace-events: bit i of the setting stands for the i-th letter.
-inline constexpr std::string_view kEventClasses = "g$lshzxetdKEmnocaSTIV";
+using config::kEventClasses;
 constexpr int64_t EventClass(char letter) { return int64_t{1} << kEventClasses.find(letter); }
 // The channels whose messages name the changed fields of a hash.
 inline constexpr int64_t kSubkeyChannels =
@@ -96,55 +98,20 @@ struct KeyspaceOptions {
 };
 
 struct Setting {
-  std::string_view name;  // as the option's
+  constexpr Setting(int64_t KeyspaceOptions::* field, const config::OptionSpec& option)
+      : name(option.shown_name()), value(field), min(option.min), max(option.max), row(option) {}
+
+  std::string_view name;
   int64_t KeyspaceOptions::* value;
   int64_t min;
   int64_t max;
+  config::OptionSpec row;
 };
 
-inline constexpr Setting kSettings[] = {
-    {"databases", &KeyspaceOptions::databases, 1, 1024},
-    {"hash-max-listpack-entries", &KeyspaceOptions::hash_max_listpack_entries, 0,
-     std::numeric_limits<uint32_t>::max()},
-    {"hash-max-listpack-value", &KeyspaceOptions::hash_max_listpack_value, 0,
-     std::numeric_limits<uint32_t>::max()},
-    {"set-max-intset-entries", &KeyspaceOptions::set_max_intset_entries, 0,
-     std::numeric_limits<uint32_t>::max()},
-    {"set-max-listpack-entries", &KeyspaceOptions::set_max_listpack_entries, 0,
-     std::numeric_limits<uint32_t>::max()},
-    {"set-max-listpack-value", &KeyspaceOptions::set_max_listpack_value, 0,
-     std::numeric_limits<uint32_t>::max()},
-    {"zset-max-listpack-entries", &KeyspaceOptions::zset_max_listpack_entries, 0,
-     std::numeric_limits<uint32_t>::max()},
-    {"zset-max-listpack-value", &KeyspaceOptions::zset_max_listpack_value, 0,
-     std::numeric_limits<uint32_t>::max()},
-    {"hll-sparse-max-bytes", &KeyspaceOptions::hll_sparse_max_bytes, 0,
-     std::numeric_limits<int64_t>::max()},
-    {"stream-node-max-bytes", &KeyspaceOptions::stream_node_max_bytes, 0,
-     std::numeric_limits<int64_t>::max()},
-    {"stream-node-max-entries", &KeyspaceOptions::stream_node_max_entries, 0,
-     std::numeric_limits<int64_t>::max()},
-    {"stream-idmp-duration", &KeyspaceOptions::stream_idmp_duration, 1, 86'400},
-    {"stream-idmp-maxsize", &KeyspaceOptions::stream_idmp_maxsize, 1, 10'000},
-    {"maxmemory", &KeyspaceOptions::maxmemory, 0, std::numeric_limits<int64_t>::max()},
-    {"maxmemory-policy", &KeyspaceOptions::maxmemory_policy, 0,
-     static_cast<int64_t>(EvictionPolicy::kAllkeysLrm)},
-    {"maxmemory-samples", &KeyspaceOptions::maxmemory_samples, 1, 1000},
-    {"lfu-log-factor", &KeyspaceOptions::lfu_log_factor, 0, std::numeric_limits<int32_t>::max()},
-    {"lfu-decay-time", &KeyspaceOptions::lfu_decay_time, 0, std::numeric_limits<int32_t>::max()},
-    {"proto-max-bulk-len", &KeyspaceOptions::proto_max_bulk_len, 1 << 20, kStringBytesMax},
-    {"notify-keyspace-events", &KeyspaceOptions::notify_keyspace_events, 0,
-     std::numeric_limits<int64_t>::max()},
-    {"storage.apply-work-limit", &KeyspaceOptions::apply_work_limit, 1000, kApplyLimitMax},
-    {"storage.apply-growth-limit", &KeyspaceOptions::apply_growth_limit, 0, kApplyLimitMax},
-};
+extern const std::span<const Setting> kSettings;
 
 // Returns null for an unknown name.
-constexpr const Setting* FindSetting(std::string_view name) {
-  for (const Setting& setting : kSettings) {
-    if (setting.name == name) return &setting;
-  }
-  return nullptr;
-}
+const Setting* FindSetting(std::string_view name);
+config::Rows SettingRows(KeyspaceOptions& options);
 
 }  // namespace kiwi::keyspace

@@ -3,15 +3,71 @@
 
 #include <atomic>
 #include <cstddef>
+#include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "base/status.h"
+#include "config/option.h"
+#include "identity/view.h"
+#include "net/resolver.h"
 #include "raft/core/types.h"
 #include "raft/snapshot/transfer.h"
 #include "raft/transport/transport.h"
 
 namespace kiwi::membership {
+
+// The options of a member as the configuration gives them. Their help is in MemberRows.
+struct MemberOptions {
+  raft::NodeId id = 0;
+  std::string bind;
+  int port = 0;
+  std::vector<std::string> secrets;
+  bool insecure = false;
+  std::string initial_members;
+  std::string bootstrap;
+  std::string join;
+  std::string host_pattern;
+  std::string size_file;
+  uint64_t feature_level_max = 0;
+  size_t voters_max = 0;
+  std::string announce_host;
+  int announce_port = 0;
+  bool cluster_enabled = false;
+
+  // The cluster-announce options, for clients.
+  struct {
+    std::string ip;
+    std::string hostname;
+    bool prefers_hostname = false;
+    int port = 0;
+    int tls_port = 0;
+    std::string client_ipv4;
+    std::string client_ipv6;
+    int client_port = 0;
+    int client_tls_port = 0;
+  } announce;
+
+  uint64_t snapshot_bytes_per_second = 0;
+  int64_t checksum_interval_ms = 0;
+  bool auto_repair = false;
+  int64_t min_replicas = 0;
+};
+
+config::Rows MemberRows(MemberOptions& o);
+// The other functions that take MemberOptions require that this one finds no conflict.
+std::optional<config::Conflict> FindConflict(const MemberOptions& o);
+
+// Parses "1@host:port,2@[::1]:port". Returns kConfig with the wrong item.
+Result<std::vector<raft::PeerAddress>> ParseMembers(std::string_view text);
+
+// Returns the record that a node announces, given its ports for clients. The id is the configured one.
+raft::Member MakeSelf(const MemberOptions& o, int port, int tls_port);
+// Returns the nodes that a blank node asks. The hosts of a node set are left out, because they change at run time.
+identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self);
+// Returns the id from the ticket in `dir`, or else the configured one. Returns kConfig if `dir` is another node's.
+Result<raft::NodeId> ReadOwnId(const std::string& dir, raft::NodeId configured);
 
 struct NodeSetOptions {
   std::string host_pattern;  // empty if the node belongs to no set
@@ -56,5 +112,17 @@ struct ClusterOptions {
   NodeSetOptions node_set;
   size_t voters_max = 0;  // Automatic promotion stops at this many voters; 0 means no limit.
 };
+
+// Fails if raft.size-file is unusable.
+Result<ClusterOptions> MakeClusterOptions(const MemberOptions& o, const raft::Member& self);
+
+// Makes the node announce the host name under which its cluster knows it, because a name stays valid when the machine
+// gets another address. The name comes from raft.initial-members or from the stored membership.
+void KeepHostName(const raft::Membership& stored, ClusterOptions* cluster);
+
+// Logs a warning for each announced host at which this node does not listen. `client_binds` is the option bind. Does
+// not wait for lookups, so warnings may follow for as long as the resolver exists.
+void WarnIfNotListening(const ClusterOptions& cluster, const std::vector<std::string>& client_binds,
+                        net::Resolver* resolver);
 
 }  // namespace kiwi::membership

@@ -5,9 +5,9 @@
 #include <thread>
 #include <utility>
 
+#include "base/host.h"
 #include "base/log.h"
 #include "base/random.h"
-#include "config/members.h"
 #include "identity/admission.h"
 #include "membership/impl.h"
 #include "net/resolver.h"
@@ -445,7 +445,7 @@ Result<std::string> IdentityService::Admit(const NodeView& node) {
   const bool running = known != nullptr && IsConnected(cluster->transport(), known->id);
   KIWI_ASSIGN_OR_RETURN(Ticket ticket,
                         identity::Admit(membership, self_.id, node, known, running, kEntropy));
-  if (known != nullptr && !config::IsNumericAddress(known->raft_host)) {
+  if (known != nullptr && !IsNumericAddress(known->raft_host)) {
     raft::Member named = *ticket.membership.Find(known->id);
     named.raft_host = known->raft_host;
     ticket.membership.Put(named);

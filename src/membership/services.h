@@ -5,6 +5,7 @@
 #include <string>
 #include <utility>
 
+#include "membership/cluster.h"
 #include "membership/cluster_watch.h"
 #include "membership/divergence_watch.h"
 #include "membership/health_check.h"
@@ -49,6 +50,14 @@ struct Services {
     cluster_watch.Tick();
     isolation_watch.Tick();
     divergence_watch.Tick();
+  }
+
+  // Applies the options that may change at run time. Call it once the node has started.
+  void SetOptions(const MemberOptions& options) {
+    divergence_watch.Configure(options.checksum_interval_ms, options.auto_repair);
+    cluster_watch.SetMinReplicas(options.min_replicas);
+    if (local.cluster != nullptr)
+      local.cluster->transfer().SetRate(options.snapshot_bytes_per_second);
   }
 
   void AddStats(metrics::Report& out);

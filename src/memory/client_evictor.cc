@@ -5,9 +5,16 @@
 #include "base/log.h"
 
 namespace kiwi::memory {
+namespace {
 
-void ClientEvictor::SetLimit(int64_t amount, bool percent) {
-  limit_ = percent ? -amount : amount;
+void ToClientLimit(const config::Value& value, int64_t* limit) {
+  *limit = value.text.ends_with('%') ? -value.number : value.number;
+}
+
+}  // namespace
+
+void ClientEvictor::SetLimit(int64_t limit) {
+  limit_ = limit;
   PublishLimit();
 }
 
@@ -29,6 +36,17 @@ void ClientEvictor::RunCycle() {
   stats_->Local().Add(request::Counter::kEvictedClients, evicted);
   KIWI_LOG(kWarn, "closed the largest clients: all clients exceed maxmemory-clients count={}",
            evicted);
+}
+
+config::Rows ClientEvictorRows(int64_t& limit) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Row(OptionType::kBytesOrPercent, "network.maxmemory-clients", Via<ToClientLimit>(&limit), "0",
+          kRedis | kMutable,
+          "Close the largest clients while all clients together hold more memory than this size or "
+          "percentage of maxmemory; 0: no limit. Replicas and clients with CLIENT NO-EVICT are "
+          "exempt."),
+  };
 }
 
 }  // namespace kiwi::memory

@@ -4,6 +4,7 @@
 #include <atomic>
 #include <cstdint>
 
+#include "config/option.h"
 #include "connection/client_registry.h"
 #include "connection/client_settings.h"
 #include "request/maxmemory.h"
@@ -19,8 +20,8 @@ class ClientEvictor {
                 const request::MemoryLimiter* memory, request::Stats* stats)
       : registry_(registry), settings_(settings), memory_(memory), stats_(stats) {}
 
-  // `amount` is in bytes, or in percent of maxmemory. 0 means no limit.
-  void SetLimit(int64_t amount, bool percent);
+  // Takes a size in bytes, or a percentage of maxmemory as a negative number. 0 means no limit.
+  void SetLimit(int64_t limit);
   void RunCycle();
 
  private:
@@ -31,7 +32,9 @@ class ClientEvictor {
   connection::ClientSettings* const settings_;
   const request::MemoryLimiter* const memory_;
   request::Stats* const stats_;
-  std::atomic<int64_t> limit_{0};  // A percentage is stored as a negative number.
+  std::atomic<int64_t> limit_{0};
 };
+
+config::Rows ClientEvictorRows(int64_t& limit);
 
 }  // namespace kiwi::memory

@@ -79,6 +79,27 @@ void Defragmenter::Step() {
   budget_ns_ -= clock_.MonotonicNs() - begin_ns;
 }
 
+config::Rows DefragmenterRows(Defragmenter::Options& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Bool("storage.activedefrag", &o.enabled, "no", kRedis | kMutable,
+           "Moves keys and small values out of sparse pages, so that memory goes back to the "
+           "system after deletions."),
+      Bytes("storage.active-defrag-ignore-bytes", &o.ignore_bytes, "100mb", 1, kNoLimit,
+            kRedis | kMutable, "Wasted memory below which activedefrag does nothing."),
+      Int("storage.active-defrag-threshold-lower", &o.threshold_lower, "10", 0, 1000,
+          kRedis | kMutable,
+          "Wasted memory, in percent of the used one, at which activedefrag begins."),
+      Int("storage.active-defrag-threshold-upper", &o.threshold_upper, "100", 0, 1000,
+          kRedis | kMutable,
+          "Wasted memory, in percent of the used one, at which activedefrag works hardest."),
+      Int("storage.active-defrag-cycle-min", &o.cycle_min, "1", 1, 99, kRedis | kMutable,
+          "Percent of a core that activedefrag takes at the lower threshold."),
+      Int("storage.active-defrag-cycle-max", &o.cycle_max, "25", 1, 99, kRedis | kMutable,
+          "Percent of a core that activedefrag takes at the upper threshold."),
+  };
+}
+
 void Defragmenter::AddStats(metrics::Report& out) const {
   metrics::Rows(out, metrics::kInfoMemory).Field("active_defrag_running", percent());
   const metrics::Rows rows(out, metrics::kInfoStats);

@@ -7,6 +7,7 @@
 
 #include "base/clock.h"
 #include "base/mutex.h"
+#include "config/option.h"
 #include "keyspace/defrag_cursor.h"
 #include "metrics/report.h"
 #include "request/engine.h"
@@ -58,5 +59,7 @@ class Defragmenter {
   std::atomic<int64_t> percent_{0};
   std::atomic<uint64_t> hits_{0};
 };
+
+config::Rows DefragmenterRows(Defragmenter::Options& o);
 
 }  // namespace kiwi::memory

@@ -283,6 +283,15 @@ void ClientTracking::UpdateRecord() {
   record_->tracking_redirect = on() ? static_cast<int64_t>(client_->options.redirect) : -1;
 }
 
+config::Rows TrackingRows(size_t& max_keys) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Int("network.tracking-table-max-keys", &max_keys, "1000000", 0, kNoLimit, kRedis | kMutable,
+          "Maximum number of keys that the server remembers for CLIENT TRACKING; 0: no limit. "
+          "Clients are told that a key has changed when it is forgotten."),
+  };
+}
+
 void Tracking::AddStats(metrics::Report& out) const {
   const metrics::Rows rows(out, metrics::kInfoStats);
   if (!rows) return;

@@ -23,6 +23,7 @@
 #include "base/hash.h"
 #include "base/mutex.h"
 #include "commands/core/command.h"
+#include "config/option.h"
 #include "connection/client_registry.h"
 #include "connection/push_queue.h"
 #include "keyspace/change.h"
@@ -163,5 +164,7 @@ class ClientTracking {
   std::shared_ptr<const TrackedClient> client_;  // Null while tracking is off.
   bool caching_given_ = false;
 };
+
+config::Rows TrackingRows(size_t& max_keys);
 
 }  // namespace kiwi::pubsub

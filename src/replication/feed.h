@@ -22,6 +22,7 @@
 #include "base/mutex.h"
 #include "commands/core/cluster_state.h"
 #include "commands/types/effects.h"
+#include "config/option.h"
 #include "connection/client_registry.h"
 #include "connection/client_settings.h"
 #include "connection/push_queue.h"
@@ -276,5 +277,13 @@ class ReplicaClient {
   ReplicaOptions options_;
   bool follows_ = false;
 };
+
+struct FeedOptions {
+  size_t backlog_bytes = 0;
+  int64_t backlog_ttl_s = 0;
+  int64_t ping_period_s = 0;
+};
+
+config::Rows FeedRows(FeedOptions& o);
 
 }  // namespace kiwi::replication

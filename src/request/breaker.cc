@@ -169,4 +169,44 @@ void BreakerWatch::EndProbe(WatchedBatch& batch, ProbeResult result, int64_t now
   breaker_->EndProbe(batch.level, std::exchange(batch.probe, 0), result, now_ns);
 }
 
+config::Rows BreakerRows(BreakerSettings& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  constexpr auto kHigh = static_cast<size_t>(runtime::Priority::kHigh);
+  constexpr auto kNormal = static_cast<size_t>(runtime::Priority::kNormal);
+  constexpr auto kLow = static_cast<size_t>(runtime::Priority::kLow);
+  return {
+      Bool("runtime.breaker.enabled", &o.circuit.enabled, kFromField, kMutable,
+           "Circuit breaker: while too many requests of a priority fail, answer its requests with "
+           "-TRYAGAIN at once."),
+      Int("runtime.breaker.window-ms", &o.circuit.window_ms, kFromField, 100, 3600000, kMutable,
+          "Milliseconds over which requests and failures are counted. Requests that a connection "
+          "sends together count as one."),
+      Int("runtime.breaker.min-failures", &o.circuit.min_failures, kFromField, 1, kIntMax, kMutable,
+          "Minimum number of failures in the window before the breaker of a priority opens."),
+      Int("runtime.breaker.failure-percent", &o.circuit.failure_percent, kFromField, 1, 100,
+          kMutable,
+          "Minimum percentage of failed requests in the window before the breaker opens."),
+      Int("runtime.breaker.open-ms", &o.circuit.open_ms, kFromField, 1, 3600000, kMutable,
+          "Milliseconds that an open breaker refuses requests before it lets some through as "
+          "probes."),
+      Int("runtime.breaker.probe-count", &o.circuit.probe_count, kFromField, 1, 100000, kMutable,
+          "Number of probes. If all succeed, the breaker closes; if one fails, it opens again."),
+      Int("runtime.breaker.timeout-high-ms", &o.timeout_ms[kHigh], kFromField, 1, kIntMax, kMutable,
+          "Count a high-priority request as failed after this many milliseconds without a reply. "
+          "The request still runs, and its client gets the reply."),
+      Int("runtime.breaker.timeout-normal-ms", &o.timeout_ms[kNormal], kFromField, 1, kIntMax,
+          kMutable, "Like timeout-high-ms, for normal priority."),
+      Int("runtime.breaker.timeout-low-ms", &o.timeout_ms[kLow], kFromField, 1, kIntMax, kMutable,
+          "Like timeout-high-ms, for low priority."),
+      Int("runtime.breaker.queue-deadline-high-ms", &o.queue_deadline_ms[kHigh], kFromField, 1,
+          kIntMax, kMutable,
+          "Count a high-priority request as failed if it was queued for this many milliseconds "
+          "before it ran."),
+      Int("runtime.breaker.queue-deadline-normal-ms", &o.queue_deadline_ms[kNormal], kFromField, 1,
+          kIntMax, kMutable, "Like queue-deadline-high-ms, for normal priority."),
+      Int("runtime.breaker.queue-deadline-low-ms", &o.queue_deadline_ms[kLow], kFromField, 1,
+          kIntMax, kMutable, "Like queue-deadline-high-ms, for low priority."),
+  };
+}
+
 }  // namespace kiwi::request

@@ -10,6 +10,7 @@
 #include <string>
 
 #include "base/mutex.h"
+#include "config/option.h"
 #include "runtime/circuit_breaker.h"
 
 namespace kiwi::request {
@@ -21,6 +22,8 @@ struct BreakerSettings {
   std::array<int64_t, runtime::kPriorityCount> timeout_ms = {0, 30'000, 20'000, 10'000};
   std::array<int64_t, runtime::kPriorityCount> queue_deadline_ms = {0, 20'000, 10'000, 5'000};
 };
+
+config::Rows BreakerRows(BreakerSettings& o);
 
 // The breaker's state, for INFO and the metrics.
 struct BreakerStatus {

@@ -219,4 +219,46 @@ void Dispatcher::EndPauseInTime(int64_t now_ms) {
   if (const int64_t until = pause_until_ms_.load(); until != 0 && now_ms >= until) Unpause();
 }
 
+config::Rows DispatchRows(DispatchOptions& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  constexpr auto kCritical = static_cast<size_t>(runtime::Priority::kCritical);
+  constexpr auto kHigh = static_cast<size_t>(runtime::Priority::kHigh);
+  constexpr auto kNormal = static_cast<size_t>(runtime::Priority::kNormal);
+  constexpr auto kLow = static_cast<size_t>(runtime::Priority::kLow);
+  constexpr int64_t kQueueMax = 1 << 24;
+  return {
+      Bool("runtime.inline-execution", &o.inline_execution, "yes", kMutable,
+           "Inline execution: let an idle event loop execute fast commands itself instead of "
+           "waking a worker."),
+      Bool("runtime.storage-reserve", &o.reserve_worker, "yes", kMutable,
+           "Keep one extra worker for critical requests and (with strict scheduling) high-priority "
+           "ones, so that they need not wait for a free worker."),
+      Bool("network.read-only", &o.read_only, "no", kMutable,
+           "Refuse writes from clients of this node (-READONLY). Writes through other nodes are "
+           "still replicated to it."),
+      Enum("runtime.priority.scheduling", &o.channel.weighted, kFromField, "strict|weighted",
+           kMutable,
+           "strict: always serve higher priorities first. weighted: share the time by the weights "
+           "below, so that no priority starves."),
+      Int("runtime.priority.weight-high", &o.channel.weights[kHigh], kFromField, 1, 1000, kMutable,
+          "Share of high-priority requests under weighted scheduling."),
+      Int("runtime.priority.weight-normal", &o.channel.weights[kNormal], kFromField, 1, 1000,
+          kMutable, "Share of normal-priority requests under weighted scheduling."),
+      Int("runtime.priority.weight-low", &o.channel.weights[kLow], kFromField, 1, 1000, kMutable,
+          "Share of low-priority requests under weighted scheduling."),
+      Int("runtime.priority.queue-critical", &o.channel.capacity[kCritical], kFromField, 1024,
+          kQueueMax, kMutable,
+          "Maximum number of queued batches of critical priority. Internal work is never refused, "
+          "whatever this says."),
+      Int("runtime.priority.queue-high", &o.channel.capacity[kHigh], kFromField, 16, kQueueMax,
+          kMutable,
+          "Maximum number of queued high-priority batches. While the queue is full, the server "
+          "does not read from the clients that fill it."),
+      Int("runtime.priority.queue-normal", &o.channel.capacity[kNormal], kFromField, 16, kQueueMax,
+          kMutable, "Maximum number of queued normal-priority batches."),
+      Int("runtime.priority.queue-low", &o.channel.capacity[kLow], kFromField, 16, kQueueMax,
+          kMutable, "Maximum number of queued low-priority batches."),
+  };
+}
+
 }  // namespace kiwi::request

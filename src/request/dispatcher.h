@@ -11,6 +11,8 @@
 #include <string_view>
 #include <unordered_map>
 
+#include "commands/core/command.h"
+#include "config/option.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/prefetch.h"
 #include "net/loop.h"
@@ -275,5 +277,14 @@ class Dispatcher {
   std::atomic<int64_t> pause_until_ms_{0};  // 0 while there is no pause.
   std::atomic<bool> pause_all_{false};
 };
+
+struct DispatchOptions {
+  runtime::ChannelOptions channel;
+  bool inline_execution = false;
+  bool reserve_worker = false;
+  bool read_only = false;
+};
+
+config::Rows DispatchRows(DispatchOptions& o);
 
 }  // namespace kiwi::request

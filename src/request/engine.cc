@@ -28,6 +28,7 @@
 #include "shard/log/shared_state.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
+#include "storage/kv/backend_names.h"
 
 namespace kiwi::request {
 
@@ -894,6 +895,52 @@ Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next,
     next += entries.size();
   }
   return {};
+}
+
+config::Rows EngineRows(EngineOptions& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Text("storage.dir", &o.dir, "./data", kRedis | kBasic,
+           "Folder of all data. It is created if missing, and locked against a second server."),
+      Enum("storage.backend", &o.log_engine, kFromField, "segments", 0,
+           "Engine that stores the Raft log and the checkpoints. segments: files of Kiwi's own, "
+           "with the fastest durable writes. With every engine, all data must fit in memory. "
+           "Existing data can only be opened with the engine that wrote them. memory stores "
+           "nothing, for tests.",
+           "raft.log-engine", storage::BackendNames),
+      Text("raft.log-dir", &o.log_dir, "", 0,
+           "Folder of the Raft log, for example on another disk; empty: log under storage.dir. The "
+           "server refuses to start if existing data have no log there."),
+      Bytes("raft.log-cache-bytes", &o.log_cache_bytes, kFromField, 64 * kKiB, kNoLimit, 0,
+            "Memory for the newest entries of the log."),
+      Bytes("raft.log-write-buffer-bytes", &o.log_buffer_bytes, "64mb", kMiB, kNoLimit, 0,
+            "Memory that the log engines rocksdb and leveldb use to buffer writes."),
+      Bytes("storage.scrub-bytes-per-second", &o.scrub.bytes_per_second, kFromField, 0, kNoLimit, 0,
+            "Rate at which the log and the checkpoint are read in the background to find damage; "
+            "0: never."),
+      Int("storage.scrub-interval-ms", &o.scrub.interval_ms, kFromField, 100, 2592000000, 0,
+          "Milliseconds between the end of one such pass and the start of the next."),
+      Int("storage.max-open-files", &o.max_open_files, kFromField, 16, 1048576, 0,
+          "Maximum number of files that the log engines rocksdb and leveldb keep open. Reduced if "
+          "'ulimit -n' is low."),
+      Int("storage.background-threads", &o.background_threads, kFromField, 1, 64, 0,
+          "Number of threads of the log engine rocksdb for flushing and compaction."),
+  };
+}
+
+config::Rows KeySourceRows(storage::KeySource& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Text("storage.encryption-key-file", &o.file, "", kBasic | kReread,
+           "File with the master keys that encrypt the log, checkpoints and backups, one on each "
+           "line (kiwi-ctl key create). The first encrypts, and all decrypt. The line none stands "
+           "for unencrypted data. kiwi-ctl rotate-key makes the server use a changed file."),
+      Text("storage.encryption-key-command", &o.command, "", kSecret,
+           "Shell command that prints the master keys instead, for example from a key management "
+           "service. CONFIG GET never shows it."),
+      Int("storage.encryption-key-timeout-ms", &o.timeout_ms, kFromField, 1, 600000, 0,
+          "Milliseconds after which the key command is killed and counts as failed."),
+  };
 }
 
 // --- statistics ---

@@ -14,6 +14,7 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/status.h"
+#include "config/option.h"
 #include "datadir/data_label.h"
 #include "datadir/disk_reserve.h"
 #include "datadir/identity.h"
@@ -59,6 +60,10 @@ struct EngineOptions {
   keyspace::KeyspaceOptions keyspace;
   raft::NodeOptions node;
 };
+
+// Returns the rows of the engine's own fields. `keyspace` and `node` have rows in their folders.
+config::Rows EngineRows(EngineOptions& o);
+config::Rows KeySourceRows(storage::KeySource& o);
 
 // The options of the log, the state and the data directory, derived from EngineOptions.
 raft::OpenLogOptions LogOptionsOf(const EngineOptions& options);

@@ -83,4 +83,14 @@ std::string ScriptWatch::Kill(bool functions) {
                     "dataset. It ends by itself when it reaches the limit for one call.";
 }
 
+config::Rows WatchRows(int64_t& threshold_ms) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Int("compat.busy-reply-threshold", &threshold_ms, "5000", 0, kNoLimit, kRedis | kMutable,
+          "While a script runs for longer than this many milliseconds, clients are answered BUSY "
+          "and may call SCRIPT KILL. 0: never.",
+          "lua-time-limit"),
+  };
+}
+
 }  // namespace kiwi::script

@@ -9,6 +9,7 @@
 #include <string_view>
 #include <vector>
 
+#include "config/option.h"
 #include "script/heap.h"
 #include "script/host.h"
 
@@ -58,5 +59,7 @@ class ScriptWatch {
   friend class WatchedCall;
   static std::atomic<int> busy_;
 };
+
+config::Rows WatchRows(int64_t& threshold_ms);
 
 }  // namespace kiwi::script

@@ -15,6 +15,7 @@
 #include "base/strangers.h"
 #include "commands/core/cluster_state.h"
 #include "commands/core/command.h"
+#include "config/option.h"
 #include "connection/handshake.h"
 #include "net/connection.h"
 #include "protocol/reply_writer.h"
@@ -121,5 +122,14 @@ class SentinelService {
   std::map<uint64_t, SentinelSession> sessions_;
   uint64_t last_id_ = 0;
 };
+
+struct SentinelOptions {
+  int port = 0;
+  int tls_port = 0;
+  std::string password;
+  std::string master_name;
+};
+
+config::Rows SentinelRows(SentinelOptions& o);
 
 }  // namespace kiwi::sentinel

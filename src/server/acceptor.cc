@@ -280,4 +280,38 @@ void Acceptor::OnSessionClosed(const request::SessionState& session, const Statu
   open_clients_.fetch_sub(1);
 }
 
+void Acceptor::SetOptions(const AcceptorOptions& options) {
+  max_clients_ = options.max_clients;
+  protected_mode_ = options.protected_mode;
+  tcp_keepalive_s_ = options.keepalive_s;
+}
+
+config::Rows AcceptorRows(AcceptorOptions& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Words("network.bind", &o.listener.bind, "127.0.0.1 -::1", kRedis | kMutable | kBasic,
+            "Addresses or host names to listen on. With a leading -, one that this machine lacks "
+            "is skipped. * means all addresses."),
+      Int("network.port", &o.listener.port, kFromField, 0, 65535, kRedis | kMutable | kBasic,
+          "TCP port for clients; 0: no TCP."),
+      Text("network.unixsocket", &o.listener.unix_socket, "", kRedis | kPath,
+           "Path of a unix socket to listen on; empty: none."),
+      Row(OptionType::kOctal, "network.unixsocketperm", &o.listener.unix_socket_permissions,
+          kFromField, kRedis,
+          "File mode of the unix socket, octal; 0: only the server's user may connect."),
+      Int("network.tcp-backlog", &o.listener.backlog, kFromField, 0, kIntMax, kRedis,
+          "Maximum number of connections waiting to be accepted. The kernel limits it to "
+          "somaxconn."),
+      Int("network.tcp-keepalive", &o.keepalive_s, "300", 0, kIntMax, kRedis | kMutable,
+          "Seconds between TCP keepalive probes; 0: none."),
+      Int("network.maxclients", &o.max_clients, "10000", 1, kUint32Max, kRedis | kMutable | kBasic,
+          "Maximum number of connected clients. Further ones get an error and are closed. Reduced "
+          "at start if 'ulimit -n' does not allow so many."),
+      Bool("network.protected-mode", &o.protected_mode, kFromField, kRedis | kMutable,
+           "While no password is set, accept only clients on this machine."),
+      Bytes("network.read-chunk-bytes", &o.loop.read_chunk_bytes, kFromField, 4096, 64 * kMiB, 0,
+            "Maximum size of one read from a socket."),
+  };
+}
+
 }  // namespace kiwi::server

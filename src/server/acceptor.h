@@ -14,6 +14,7 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/strangers.h"
+#include "config/option.h"
 #include "connection/client_registry.h"
 #include "net/handshaker.h"
 #include "net/listener.h"
@@ -32,6 +33,16 @@ struct PortNumbers {
   int& operator[](PortKind kind) { return ports[static_cast<size_t>(kind)]; }
   int operator[](PortKind kind) const { return ports[static_cast<size_t>(kind)]; }
 };
+
+struct AcceptorOptions {
+  net::ListenerOptions listener;
+  net::LoopOptions loop = {.spin_us = 10};
+  size_t max_clients = 0;
+  bool protected_mode = true;
+  int keepalive_s = 0;
+};
+
+config::Rows AcceptorRows(AcceptorOptions& o);
 
 // Owns the TCP ports, which may change while the server runs, and the unix socket. The class is thread-safe.
 class ClientPorts {
@@ -99,9 +110,8 @@ class Acceptor {
 
   size_t max_clients() const { return max_clients_; }
   uint64_t failed_handshakes() const { return failed_handshakes_; }
-  void SetMaxClients(size_t count) { max_clients_ = count; }
-  void SetProtectedMode(bool on) { protected_mode_ = on; }
-  void SetKeepAlive(int seconds) { tcp_keepalive_s_ = seconds; }
+  // Applies the limits. ports() changes the addresses. Call it once before Listen, and after changes.
+  void SetOptions(const AcceptorOptions& options);
 
  private:
   // Counts a new client, or closes `fd` and returns false if there are too many.
@@ -128,8 +138,8 @@ class Acceptor {
   // Includes clients that wait for a loop or a handshake.
   std::atomic<size_t> open_clients_{0};
   std::atomic<bool> protected_mode_{true};
-  std::atomic<int> tcp_keepalive_s_{300};
-  std::atomic<size_t> max_clients_{10'000};
+  std::atomic<int> tcp_keepalive_s_{0};
+  std::atomic<size_t> max_clients_{0};
   std::atomic<uint64_t> failed_handshakes_{0};
   net::Handshaker handshaker_{"kiwi-tls", SIZE_MAX};  // Only maxclients limits its work.
 };

@@ -97,8 +97,7 @@ Status RewriteFile(Context& ctx) {
   const auto wait = LongWaitIfSharded(ctx);
   config::Config& config = *ctx.server->config;
   KIWI_RETURN_IF_ERROR(config.Rewrite());
-  if (config.Get<"aclfile">().empty())
-    ctx.server->components->cluster_users.NoteFilesInForce(config.Get<"requirepass">());
+  if (config.GetText("aclfile").empty()) ctx.server->configured_users->NoteFilesInForce();
   return {};
 }
 

@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "request/thread_state.h"
-#include "server/settings/cluster_settings.h"
 
 namespace kiwi::server {
 
@@ -37,9 +36,9 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       engine(std::move(open_engine)),
       cluster(MakeCluster(options, *engine, &membership, &pubsub, clock)),
       backups(engine.get(), clock, options.backup_dir),
-      settings(engine.get(), options.settings),
       audit(options.audit, clock),
-      cluster_users(engine.get(), &users),
+      cluster_users(&users, config, options.users),
+      cluster_config(engine.get(), &users, &cluster_users, options.engine.keyspace),
       stats(commands::CommandTable::Get().id_count()),
       stages(commands::CommandTable::Get().id_count()),
       channel(options.channel),
@@ -61,7 +60,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
             .cluster_enabled = options.cluster_enabled,
             .on_slow = [this](const auto&... call) { monitoring.slow_calls.Record(call...); },
             .near_memory_limit = [this] { reclaimer.Wake(); },
-            .settings_write_of = SettingsWriteOf}),
+            .settings_write_of = membership::SettingsWriteOf}),
       pubsub(/*counts_all_nodes=*/!options.cluster_enabled, clock,
              [this] { return engine->node().applied_index(); }),
       tracking(&registry, &path.blocked),
@@ -71,8 +70,8 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       breaker(options.breaker),
       dispatcher(&channel, &breaker, &loops),
       client_settings(options.debug_access),
-      sentinel(options.ports[PortKind::kSentinel], options.ports[PortKind::kSentinelTls],
-               options.sentinel_password, &audit, [this] { return membership.roster.Describe(); }),
+      sentinel(options.sentinel.port, options.sentinel.tls_port, options.sentinel.password, &audit,
+               [this] { return membership.roster.Describe(); }),
       acceptor(&registry, &backups.fetches, &sentinel, options.tls.get(), clock,
                {.path = &path,
                 .settings = &client_settings,
@@ -87,7 +86,8 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                 .stats = &stats,
                 .stages = &stages}),
       loop_driver(engine.get(), &channel, &backpressure, &breaker, &pubsub, clock),
-      loops(Named(options.loop, "kiwi-net"), [this](net::Loop& loop) { loop_driver.SetUp(loop); }),
+      loops(Named(options.acceptor.loop, "kiwi-net"),
+            [this](net::Loop& loop) { loop_driver.SetUp(loop); }),
       autoscaler(options.autoscaler),
       data_files(&engine->node(), &engine->snapshots()),
       membership({.local = local_node(),
@@ -101,7 +101,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                   .peers = options.peers,
                   .client_address = options.client_address,
                   .cluster_enabled = options.cluster_enabled,
-                  .sentinel_name = options.sentinel_master_name,
+                  .sentinel_name = options.sentinel.master_name,
                   .request_restart = hooks.request_restart}),
       span_exporter(options.tracing, &Spans()),
       monitoring(options.metrics,
@@ -130,6 +130,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
           .config = config,
           .tls = options.tls.get(),
           .users = &users,
+          .configured_users = &cluster_users,
           .audit = &audit,
           .clients = &registry,
           .data_files = &data_files,

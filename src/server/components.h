@@ -10,6 +10,7 @@
 #include "connection/client_registry.h"
 #include "connection/client_settings.h"
 #include "membership/cluster.h"
+#include "membership/cluster_config.h"
 #include "membership/services.h"
 #include "memory/client_evictor.h"
 #include "memory/defragmenter.h"
@@ -35,8 +36,6 @@
 #include "server/loop_driver.h"
 #include "server/options.h"
 #include "server/pool_autoscaler.h"
-#include "server/settings/cluster_settings.h"
-#include "server/settings/cluster_users.h"
 #include "stats/services.h"
 
 namespace kiwi::server {
@@ -72,10 +71,10 @@ struct Components {
   const std::unique_ptr<membership::Cluster> cluster;  // It is null without a raft.port.
   request::ClientGate client_gate;
   backup::Backups backups;
-  ClusterSettings settings;
   acl::AclUsers users;
   acl::AuditLog audit;
-  ClusterUsers cluster_users;
+  acl::ConfiguredUsers cluster_users;
+  membership::ClusterConfig cluster_config;
   const std::string run_id = RandomId();
   int64_t started_unix_ms = 0;
   int64_t started_ns = 0;  // Server::Start sets both times. This one is monotonic.

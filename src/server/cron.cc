@@ -39,8 +39,7 @@ void Cron::Tick() {
   parts_.path.slot_waits.EndOverdue();
   if (parts_.engine->CheckLossMark()) loss_mark_task_.Schedule();
   parts_.membership.Tick();
-  parts_.settings.Maintain();
-  parts_.cluster_users.Maintain();
+  parts_.cluster_config.Maintain();
   parts_.backups.fetches.DropIdle();
   parts_.pubsub.Maintain();
   parts_.feed.Maintain(now_ms);

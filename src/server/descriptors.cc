@@ -15,20 +15,20 @@ namespace kiwi::server {
 namespace {
 
 constexpr int64_t kMinClients = 16;
-// Standard streams, log, listening sockets, locks, /proc, a file that is rewritten or backed up to.
+// Standard streams, the log file, listening sockets, locks, /proc, and files of rewrites and backups.
 constexpr int64_t kOwnFiles = 48;
 constexpr int64_t kFilesPerLoop = 2;
-// A backend's files beside its tables: logs, manifests, folders.
+// A backend's files other than its tables: logs, manifests, folders.
 constexpr int64_t kBackendFiles = 16;
 constexpr int64_t kMinTables = 48;
-// Connections to other nodes; those from them are bounded by the transport.
+// Outgoing connections to other nodes. The transport limits the incoming ones.
 constexpr int64_t kToPeers = 32;
-// For this many files that may be open, a node gets one connection to another shard, and one from there.
+// A node may have one connection to and one from other shards for each such number of descriptors.
 constexpr int64_t kFilesPerCallLink = 32;
 // Connections to the collector of spans, name lookups and certificate files.
 constexpr int64_t kForTracing = 12;
 
-// The highest limit that the process may give itself.
+// Returns the highest limit that the process may give itself.
 int64_t HardLimit() {
   rlimit limit{};
   if (getrlimit(RLIMIT_NOFILE, &limit) != 0) return 1024;
@@ -36,7 +36,7 @@ int64_t HardLimit() {
   return static_cast<int64_t>(std::min(limit.rlim_max, kMost));
 }
 
-// True: so many descriptors may be open.
+// Returns true if the limit is now at least `wanted`.
 bool RaiseLimit(int64_t wanted) {
   rlimit limit{};
   if (getrlimit(RLIMIT_NOFILE, &limit) != 0) return false;
@@ -77,10 +77,10 @@ Status ReserveDescriptors(config::Config* config, ServerOptions* options) {
     links = std::min(links, static_cast<size_t>(limit / kFilesPerCallLink));
     reserved += 2 * static_cast<int64_t>(links);
   }
-  if (!config->Get<"tls-cert-file">().empty()) reserved += TlsDescriptors(*options);
+  if (!config->GetText("tls-cert-file").empty()) reserved += TlsDescriptors(*options);
   if (options->engine.log_engine != "memory") {
-    // The log, the state, and in a cluster the state of a snapshot that comes in. Half of a limit
-    // that is low is for them.
+    // The log, the state and, in a cluster, an incoming snapshot each have a backend. Together they get at most half
+    // of the limit.
     const int64_t backends = options->cluster ? 3 : 2;
     const int64_t tables =
         std::min<int64_t>(options->engine.max_open_files, limit / 2 / backends - kBackendFiles);
@@ -89,7 +89,7 @@ Status ReserveDescriptors(config::Config* config, ServerOptions* options) {
   }
   options->descriptors_reserved = reserved;
 
-  const int64_t wanted = config->Get<"maxclients">();
+  const int64_t wanted = config->GetNumber("maxclients");
   const int64_t clients = ClientsThatFit(wanted, reserved);
   if (clients == wanted) return {};
   if (clients < kMinClients) {

@@ -1,5 +1,5 @@
-// Who gets the process's file descriptors. Clients have what storage, the other nodes and the server
-// itself leave, so that a crowd of clients never makes a write fail.
+// Divides the process's file descriptors. Storage, peers and the server itself get theirs first, so that too many
+// clients never make a write fail.
 #pragma once
 
 #include <cstdint>
@@ -10,12 +10,11 @@
 
 namespace kiwi::server {
 
-// Raises the limit of the process as far as maxclients needs it. Where the system does not allow that,
-// lowers maxclients (CONFIG GET shows it) and the files that each backend keeps open, as little as it
-// must. kConfig: no clients would be left.
+// Raises the process's limit as far as maxclients needs. If the system does not allow that, lowers maxclients and the
+// open files of each backend as little as possible. Returns kConfig if too few clients would fit.
 Status ReserveDescriptors(config::Config* config, ServerOptions* options);
 
-// How many clients fit beside what is reserved, of those that are wanted.
+// Tries to raise the limit to `reserved + wanted`, and returns how many of the wanted clients fit.
 int64_t ClientsThatFit(int64_t wanted, int64_t reserved);
 
 }  // namespace kiwi::server

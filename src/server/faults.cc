@@ -85,7 +85,8 @@ Faults::Faults(Clock* clock, FaultOptions options)
     : options_(std::move(options)),
       clock_(clock),
       links_(EntropySeed(), clock),
-      fault_fs_(options_.fault_fs ? std::make_unique<storage::FaultInjectionFs>() : nullptr) {}
+      fault_fs_(options_.file_layer != "no" ? std::make_unique<storage::FaultInjectionFs>()
+                                            : nullptr) {}
 
 int64_t Faults::DefaultAmount(std::string_view kind) const {
   const auto it = options_.amounts.find(std::string(kind));
@@ -228,6 +229,52 @@ size_t Faults::ClearAll() {
   active_.clear();
   if (fault_fs_ != nullptr) fault_fs_->faults().Clear();
   return count;
+}
+
+config::Rows FaultRows(FaultOptions& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Bool("fault.enabled", &o.enabled, "no", 0,
+           "Accept FAULT commands. Never enable this in production."),
+      Enum("fault.file-layer", &o.file_layer, "auto", "auto|yes|no", 0,
+           "Let the storage backends use a file layer that can inject faults. When the process is "
+           "killed, unsynced data are then lost, as in a power cut. auto: if fault.enabled is yes. "
+           "yes needs fault.enabled, too."),
+      Text("fault.boot-id", &o.boot_id, "", 0,
+           "Replaces the machine's boot id, to simulate a reboot in tests. Needs fault.enabled. "
+           "Empty: the real boot id."),
+      Bool("fault.poison", &o.poison, "no", 0,
+           "Hang or crash while applying a write that has the argument poison:hang, poison:spin, "
+           "poison:segfault, poison:stack-overflow, poison:failed-check, poison:bad-alloc or "
+           "poison:kill. Needs fault.enabled."),
+      Int("fault.probability-percent", &o.probability_percent, "100", 1, 100, 0,
+          "Percentage of messages affected by a delay, drop, duplicate or reorder fault if "
+          "FAULT.INJECT names no probability. The options below are defaults for its amount."),
+      Int("fault.delay-ms", &o.amounts["delay"], "10", 1, 600000, 0,
+          "Milliseconds by which a delay fault delays each message."),
+      Int("fault.reorder-ms", &o.amounts["reorder"], "10", 1, 600000, 0,
+          "Maximum milliseconds by which a reorder fault delays a message."),
+      Int("fault.pause-ms", &o.amounts["pause"], "1000", 1, 60000, 0,
+          "Milliseconds for which a pause fault stops the process."),
+      Int("fault.slow-disk-ms", &o.amounts["slow-disk"], "100", 0, 60000, 0,
+          "Milliseconds by which a slow-disk fault delays each sync."),
+      Bytes("fault.disk-full-bytes", &o.amounts["disk-full"], "4096", 0, int64_t{1} << 50, 0,
+            "Free space that a disk-full fault leaves."),
+      Int("fault.clock-skew-ms", &o.amounts["clock-skew"], "1000", -31536000000, 31536000000, 0,
+          "Milliseconds by which a clock-skew fault moves the wall clock."),
+      Int("fault.clock-drift-percent", &o.amounts["clock-drift"], "5", -90, 900, 0,
+          "Percentage by which a clock-drift fault speeds up the clock."),
+  };
+}
+
+std::optional<config::Conflict> FindConflict(const FaultOptions& options) {
+  constexpr const char* kReason = "needs fault.enabled yes";
+  if (options.enabled) return std::nullopt;
+  if (!options.boot_id.empty()) return config::Conflict{"fault.boot-id", kReason};
+  if (options.poison) return config::Conflict{"fault.poison", kReason};
+  if (options.file_layer == "yes")
+    return config::Conflict{"fault.file-layer", kReason, "auto or no"};
+  return std::nullopt;
 }
 
 }  // namespace kiwi::server

@@ -4,11 +4,13 @@
 
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
 #include "base/mutex.h"
 #include "base/status.h"
+#include "config/option.h"
 #include "fault/link_faults.h"
 #include "fault/skewed_clock.h"
 #include "storage/fs/fault_injection_fs.h"
@@ -16,11 +18,17 @@
 namespace kiwi::server {
 
 struct FaultOptions {
-  uint64_t node = 0;         // This node's id.
-  bool fault_fs = true;      // Puts a FaultInjectionFs under the storage backends.
-  double probability = 1.0;  // The default for link faults.
-  std::map<std::string, int64_t> amounts = {};  // The default amount of each kind.
+  bool enabled = false;
+  uint64_t node = 0;  // The id of this node.
+  std::string file_layer;
+  std::string boot_id;
+  bool poison = false;
+  int probability_percent = 0;                  // The default for faults of links.
+  std::map<std::string, int64_t> amounts = {};  // The default for each kind.
 };
+
+config::Rows FaultRows(FaultOptions& o);
+std::optional<config::Conflict> FindConflict(const FaultOptions& options);
 
 struct FaultOrder {
   std::string kind;  // In lower case.
@@ -49,7 +57,7 @@ class Faults {
 
   // Return the configured values for arguments that FAULT.INJECT omits.
   int64_t DefaultAmount(std::string_view kind) const;
-  double DefaultProbability() const { return options_.probability; }
+  double DefaultProbability() const { return options_.probability_percent / 100.0; }
   // Starts a fault and returns its id, which is never reused. Returns kUnavailable if the fault needs the
   // FaultInjectionFs, kBusy if too many are active, and kInvalidArgument for a link between other nodes.
   // "pause" returns once the process runs again; "crash" never returns.

@@ -1,4 +1,4 @@
-// kiwi-server [file] [--name value …]…
+// Starts kiwi-server, waits for a signal, and then stops or restarts it.
 #include <fcntl.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -23,25 +23,20 @@
 #include "commands/core/renames.h"
 #include "config/command_line.h"
 #include "config/config.h"
-#include "config/secrets.h"
 #include "datadir/data_label.h"
 #include "fault/poison.h"
 #include "script/interpreter.h"
 #include "server/descriptors.h"
 #include "server/faults.h"
+#include "server/options.h"
 #include "server/server.h"
 #include "server/service.h"
-#include "server/settings/announced_address.h"
-#include "server/settings/settings.h"
-#include "server/settings/settings_check.h"
-#include "server/settings/settings_cluster.h"
-#include "server/settings/settings_tls.h"
 #include "stats/metrics_service.h"
 #include "storage/fs/filesystem.h"
 
-// Read by jemalloc at start: free pages go back to the system after a second, by a thread of its
-// own, so that what a checkpoint used for a moment does not stay. All threads share one arena:
-// they take turns as the applier, and memory that is free in one arena is of no use to another.
+// Configures jemalloc. A background thread returns free pages to the system after a second, so that the process does
+// not keep the memory that a checkpoint needed briefly. All threads share one arena, because they take turns as the
+// applier, and one arena cannot reuse the free memory of another.
 extern "C" {
 extern const char* malloc_conf;
 const char* malloc_conf = "narenas:1,background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0";
@@ -50,15 +45,15 @@ const char* malloc_conf = "narenas:1,background_thread:true,dirty_decay_ms:1000,
 namespace kiwi::server {
 namespace {
 
-constexpr int kStartAnew = -1;  // of Run, beside exit codes
+constexpr int kRestart = -1;  // A result of Run that is not an exit code.
 
 int Fail(const Status& status) {
   std::fprintf(stderr, "kiwi-server: %s\n", std::string(status.message()).c_str());
   return 1;
 }
 
-// Ends the process in time, whatever holds up the way out: a client's command that never ends, a disk
-// that hangs. What was acknowledged is in the log. Make it before whatever may hang.
+// Exits the process if the shutdown takes too long, for example because of an endless command or a hung disk. That is
+// safe, because acknowledged writes are in the log. Construct it before the objects whose destructors may hang.
 class ExitDeadline {
  public:
   void Begin(int64_t ms) {
@@ -67,13 +62,13 @@ class ExitDeadline {
       KIWI_LOG(kWarn, "cannot limit the duration of the shutdown error=\"{}\"", started.message());
     }
   }
-  // The log is closed in good order: what follows only gives back memory.
+  // Makes a forced exit count as a success. Once the log is closed cleanly, the shutdown only frees memory.
   void LogIsClosed() { exit_code_ = 0; }
 
  private:
   void Run(int64_t ms) {
     if (!thread_.Sleep(std::chrono::milliseconds(ms))) return;
-    alarm(1);  // ends the process if the log file lies on the disk that hangs
+    alarm(1);  // Kills the process if writing the next line hangs too.
     KIWI_LOG(kWarn, "shutdown takes longer than {} ms, exiting with work unfinished", ms);
     FlushLog();
     _exit(exit_code_);
@@ -91,9 +86,9 @@ void OpenStandardDescriptors() {
   if (fd >= 0) close(fd);
 }
 
-// Returns the signal that is to end the server. A closed terminal (SIGHUP) and the signals by which
-// log rotation asks for a new file (SIGHUP, SIGUSR1) do not end it; the line written here makes the
-// new file. Meanwhile this thread keeps the certificates up to date.
+// Waits for a signal that stops or restarts the server, and meanwhile reloads changed certificates. Ignores SIGHUP, and
+// SIGUSR1 from other processes, which closed terminals and log rotation send. The line that it logs for them creates
+// the new log file.
 int WaitForEnd(const sigset_t& signals, tls::Store* certificates) {
   constexpr timespec kRefreshInterval = {.tv_sec = 1, .tv_nsec = 0};
   for (;;) {
@@ -120,7 +115,7 @@ Result<membership::NextStart> ReadNextStart(const config::CommandLine& line,
   }
   KIWI_ASSIGN_OR_RETURN(ServerOptions options, CheckedServerOptions(*next));
   KIWI_RETURN_IF_ERROR(LoadKeys(*next, &options));
-  KeepHostName(*next, remembered, &options);
+  KeepHostName(remembered, &options);
   KIWI_RETURN_IF_ERROR(ConfigureTls(*next, options));
   return membership::NextStart{options.peers, options.engine.keys};
 }
@@ -167,9 +162,8 @@ Status MaybeRestore(const config::CommandLine& line, const ServerOptions& option
                             options.peers.sets_users ? &options.users : nullptr, clock);
 }
 
-// Replaces the process by a new run of this program. Nothing of the old run is left, save the blocked signals, which
-// the new one wants as well.
-int StartAnew(std::vector<std::string> args) {
+// Replaces the process by a new run of this program, which inherits the blocked signals. Returns only on failure.
+int Restart(std::vector<std::string> args) {
   std::vector<char*> argv;
   argv.reserve(args.size() + 1);
   for (std::string& arg : args) argv.push_back(arg.data());
@@ -182,13 +176,13 @@ int StartAnew(std::vector<std::string> args) {
 }
 
 int Run(const config::CommandLine& line, const std::vector<std::string>& restart_args) {
-  // Blocked here, before any thread starts, and waited for below: handlers would run anywhere.
+  // Block the signals before any thread starts, so that only WaitForEnd receives them.
   sigset_t signals;
   sigemptyset(&signals);
   sigaddset(&signals, SIGTERM);
   sigaddset(&signals, SIGINT);
   sigaddset(&signals, SIGHUP);
-  sigaddset(&signals, SIGUSR1);  // from this process: restart, see IdentityService and Scrubber
+  sigaddset(&signals, SIGUSR1);  // The process sends it to itself to restart.
   pthread_sigmask(SIG_BLOCK, &signals, nullptr);
   std::signal(SIGPIPE, SIG_IGN);
   std::signal(SIGXFSZ, SIG_IGN);  // A file that reaches `ulimit -f` then gets an error.
@@ -198,7 +192,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   config::Config& config = **loaded;
   Service service(config);
   if (const Status s = service.Detach(); !s.ok()) return Fail(s);
-  if (const Status s = InitLog(MakeLogOptions(config)); !s.ok()) return Fail(s);
+  if (const Status s = InitLog(config.Read(ServiceRows).log()); !s.ok()) return Fail(s);
   KIWI_LOG(kInfo, "starting kiwi-server version={} build={} pid={} config=\"{}\"", kKiwiVersion,
            BuildId(), getpid(), config.file());
   for (const std::string& warning : config.warnings()) KIWI_LOG(kWarn, "{}", warning);
@@ -220,23 +214,25 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   stats::LoadingEndpoint loading;
   if (const Status s = loading.Start(options.metrics, without_cluster.tls); !s.ok()) return Fail(s);
   std::unique_ptr<Faults> faults;
-  if (config.Get<"fault.enabled">()) {
-    faults = std::make_unique<Faults>(&SystemClock(),
-                                      MakeFaultOptions(config, options.engine.node.core.id));
+  FaultOptions fault_options = config.Read(FaultRows);
+  fault_options.node = options.engine.node.core.id;
+  if (fault_options.enabled) {
+    faults = std::make_unique<Faults>(&SystemClock(), fault_options);
     options.engine.fault_fs = faults->fault_fs();
     if (options.cluster) options.cluster->transport.faults = &faults->links();
   }
   Clock& clock = faults ? faults->clock() : SystemClock();
-  options.engine.restart_now = [&restart_args] { StartAnew(restart_args); };
+  options.engine.restart_now = [&restart_args] { Restart(restart_args); };
   if (const Status s = MaybeRestore(line, options, &clock); !s.ok()) return Fail(s);
   Result<std::unique_ptr<request::Engine>> engine = request::Engine::Open(options.engine, &clock);
   if (!engine.ok()) return Fail(engine.status());
   (*engine)->StartWatch(restart_args);
-  if (config.Get<"fault.poison">()) fault::EnablePoison();
-  KeepHostName(config, (*engine)->remembered_membership(), &options);
+  if (fault_options.poison) fault::EnablePoison();
+  KeepHostName((*engine)->remembered_membership(), &options);
   if (const Status s = ConfigureTls(config, options); !s.ok()) return Fail(s);
   net::Resolver resolver;
-  WarnIfNotListening(options, &resolver);
+  if (options.cluster)
+    membership::WarnIfNotListening(*options.cluster, options.acceptor.listener.bind, &resolver);
 
   ExitDeadline deadline;
   Server server(options, std::move(*engine), &config, &clock,
@@ -256,7 +252,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
 
   const int received = WaitForEnd(signals, options.tls.get());
   KIWI_LOG(kInfo, "shutting down signal={}", received);
-  // A restart has to be finished, however long it takes.
+  // A restart has no deadline, because a forced exit would leave the server down.
   if (received != SIGUSR1) {
     parts.engine->applier().watch().CancelRestart();
     deadline.Begin(std::max(server.shutdown_timeout_ms(), kClosingMs));
@@ -264,7 +260,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   }
   if (received == SIGUSR1) parts.acceptor.ports().KeepAcrossExec();
   server.Stop();
-  if (received == SIGUSR1) return kStartAnew;
+  if (received == SIGUSR1) return kRestart;
   if (parts.engine->node().stopped_clean()) deadline.LogIsClosed();
   parts.engine->LeaveMemory();
   KIWI_LOG(kInfo, "stopped");
@@ -303,7 +299,7 @@ int Main(std::span<char*> argv) {
   config::RemoveRestoreArgs(&restart_args);  // By then the backup has been restored.
   restart_args.insert(restart_args.begin(), "kiwi-server");
   const int code = Run(*line, restart_args);
-  return code == kStartAnew ? StartAnew(restart_args) : code;
+  return code == kRestart ? Restart(restart_args) : code;
 }
 
 }  // namespace

@@ -1,4 +1,5 @@
-// Holds the options that a server reads once, at startup.
+// Connects the configuration with the features: lists their options, builds what a server needs at its start, and passes
+// on the changes of CONFIG SET.
 #pragma once
 
 #include <cstdint>
@@ -8,14 +9,16 @@
 
 #include "acl/audit_log.h"
 #include "acl/users.h"
+#include "base/status.h"
+#include "config/config.h"
 #include "connection/client_settings.h"
 #include "membership/cluster.h"
 #include "membership/roster.h"
 #include "metrics/otlp_exporter.h"
-#include "net/listener.h"
 #include "request/breaker.h"
 #include "request/engine.h"
 #include "runtime/priority_channel.h"
+#include "sentinel/service.h"
 #include "server/acceptor.h"
 #include "server/pool_autoscaler.h"
 #include "stats/metrics_service.h"
@@ -23,33 +26,56 @@
 
 namespace kiwi::server {
 
+class Server;
+
+// The options as they were at the start.
 struct ServerOptions {
   request::EngineOptions engine;
-  std::optional<membership::ClusterOptions> cluster;  // A node without it never has peers.
+  membership::MemberOptions member;
+  std::optional<membership::ClusterOptions> cluster;  // Absent if the node can never have peers.
   identity::Peers peers;
-  membership::ClientAddress client_address;  // The node announces it to clients.
-  std::string backup_dir;                    // RAFT.BACKUP writes here.
-  int64_t min_replicas = 0;                  // This is min-replicas-to-write at the start.
-  bool cluster_enabled = false;              // Followers redirect clients to the leader.
-  keyspace::KeyspaceOptions settings;        // The cluster's settings take precedence.
-  acl::AclUserTable users;                   // The cluster's users take precedence.
-  std::string renames;                       // See commands::Renames.
+  membership::ClientAddress client_address;  // The address that the node announces to clients.
+  std::string backup_dir;
+  bool cluster_enabled = false;  // Followers redirect clients to the leader.
+  acl::AclUserTable users;       // The cluster's users take precedence.
+  std::string renames;           // See commands::Renames.
   acl::AuditOptions audit;
-  net::ListenerOptions listener;
+  AcceptorOptions acceptor;
   PortNumbers ports;
-  // All copies of the options share the certificates, which may change while the server runs.
+  // The certificates. All copies of the options share them, and they may change at run time.
   std::shared_ptr<tls::Store> tls = std::make_shared<tls::Store>();
-  std::string sentinel_master_name;
-  std::string sentinel_password;  // If it is empty, the Sentinel port needs no password.
-  net::LoopOptions loop = {.spin_us = 10};
+  sentinel::SentinelOptions sentinel;
   runtime::ChannelOptions channel;
   AutoscalerOptions autoscaler;
   stats::MetricsOptions metrics;
   metrics::TracingOptions tracing;
   request::BreakerSettings breaker;
   connection::DebugAccess debug_access = connection::DebugAccess::kNo;
-  int64_t descriptors_reserved = 0;      // Clients cannot use these descriptors.
-  int64_t step_down_timeout_ms = 2'000;  // A stopping leader waits this long for a successor.
+  int64_t descriptors_reserved = 0;      // File descriptors that clients cannot use.
+  int64_t step_down_timeout_ms = 2'000;  // Time that a stopping leader waits for a successor.
 };
+
+// Returns the options that follow from the values alone. Reads no file.
+ServerOptions MakeServerOptions(const config::Config& config);
+// Adds the node's id, its peers and, if raft.port is set, `cluster`. Returns kConfig if the data directory belongs to
+// another node.
+Status SetUpCluster(const config::Config& config, ServerOptions* options);
+// Calls both, and checks the users, hosts, commands and files that the options name. Writes no file.
+Result<ServerOptions> CheckedServerOptions(const config::Config& config);
+
+// Returns kConfig if this user may not write the data or the log files. Writes nothing.
+Status CheckWriteAccess(const config::Config& config);
+// Creates the data folders. Returns kConfig if one is not writable, or if clients could overwrite files by backups.
+Status CheckFolders(const config::Config& config);
+// Fetches the master keys for the engine. Returns kConfig if their file or command fails.
+Status LoadKeys(const config::Config& config, ServerOptions* options);
+// Calls membership::KeepHostName, unless raft.announce-host is set.
+void KeepHostName(const raft::Membership& stored, ServerOptions* options);
+// Loads the certificates into `options.tls`, if any option needs them. Returns kConfig for an unusable file.
+Status ConfigureTls(const config::Config& config, const ServerOptions& options);
+
+// Applies the mutable options to the server, now and after each CONFIG SET. Call it before the server starts. The
+// server must stay alive for as long as CONFIG SET can run.
+void BindSettings(config::Config* config, Server* server);
 
 }  // namespace kiwi::server

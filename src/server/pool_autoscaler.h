@@ -9,6 +9,7 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/thread.h"
+#include "config/option.h"
 #include "net/loop_pool.h"
 #include "raft/node/node.h"
 #include "request/dispatcher.h"
@@ -23,6 +24,10 @@ struct AutoscalerOptions {
   bool enabled = true;  // If false, the pools are resized only to stay within their bounds.
   runtime::ScalerOptions scaler;
 };
+
+config::Rows AutoscalerRows(AutoscalerOptions& o);
+// Limits the event loops to the cores, and copies the timing that the rows set from the network pool to the storage pool.
+AutoscalerOptions CompleteAutoscalerOptions(AutoscalerOptions options);
 
 // The autoscaler's latest observations and decisions.
 struct AutoscalerStatus {

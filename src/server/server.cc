@@ -7,7 +7,6 @@
 
 #include "base/log.h"
 #include "net/listener.h"
-#include "server/settings/settings_users.h"
 #include "sharding/node/bus.h"
 #include "sharding/sharding.h"
 
@@ -49,16 +48,6 @@ void AwaitQuiet(Components& parts, int64_t deadline_ns) {
 Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> engine,
                config::Config* config, Clock* clock, const ProcessHooks& hooks)
     : parts_(options, std::move(engine), config, clock, hooks) {
-  parts_.view.load_users = [this, config]() -> Status {
-    KIWI_RETURN_IF_ERROR(LoadAclFile(*config, parts_.users, *parts_.engine));
-    parts_.cluster_users.NoteFilesInForce(config->Get<"requirepass">());
-    return {};
-  };
-  parts_.view.save_users = [this, config]() -> Status {
-    KIWI_RETURN_IF_ERROR(SaveAclFile(config->Get<"aclfile">(), parts_.users));
-    parts_.cluster_users.NoteFilesInForce(config->Get<"requirepass">());
-    return {};
-  };
   if (options.cluster_enabled && parts_.cluster) {
     sharding_ = std::make_unique<shard::Sharding>(parts_.local_node(), &parts_.view);
   } else if (parts_.cluster) {
@@ -68,9 +57,6 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
             parts_.membership.cluster_watch.RefuseAsShard();
         });
   }
-  parts_.cluster_users.Configure(
-      parts_.options.users, config->Get<"requirepass">(),
-      /*complete=*/!config->Get<"aclfile">().empty() || !config->Get<"user">().empty());
   FollowUsers();
 }
 
@@ -123,7 +109,7 @@ Status Server::StartComponents() {
   parts_.cron.Attach(first);
   // Bind first, so that a port in use fails before the replay. Accepting starts with the loops.
   KIWI_RETURN_IF_ERROR(parts_.acceptor.Listen(
-      &first, parts_.options.listener, parts_.options.ports,
+      &first, parts_.options.acceptor.listener, parts_.options.ports,
       [this, since_ns = int64_t{0}]() mutable {
         if (since_ns == 0) since_ns = parts_.clock->MonotonicNs();  // The replay has ended by now.
         return AcceptsClients(parts_, since_ns);
@@ -134,7 +120,7 @@ Status Server::StartComponents() {
   if (parts_.workers.alive() == 0) {
     return {StatusCode::kUnavailable, "cannot start any worker thread (see ulimit -u)"};
   }
-  KIWI_RETURN_IF_ERROR(parts_.cluster_users.PresumeNewest());
+  KIWI_RETURN_IF_ERROR(parts_.cluster_config.PresumeNewestUsers());
   // Without a running exporter, the replay would write log lines about each sampled request.
   KIWI_RETURN_IF_ERROR(parts_.span_exporter.Start(parts_.options.engine.node.core.id));
   KIWI_RETURN_IF_ERROR(parts_.engine->node().Start());
@@ -148,10 +134,9 @@ Status Server::StartComponents() {
   KIWI_RETURN_IF_ERROR(parts_.engine->StartScrubber(parts_.hooks.request_restart));
   KIWI_RETURN_IF_ERROR(parts_.backups.key_watch.Start());
   parts_.membership.cluster_watch.UpdateGate();
+  parts_.membership.SetOptions(parts_.options.member);
   parts_.membership.divergence_watch.Tick();
-  parts_.membership.cluster_watch.SetMinReplicas(parts_.options.min_replicas);
-  parts_.settings.ApplyFileIfAlone();
-  parts_.cluster_users.ApplyFileIfAlone();
+  parts_.cluster_config.ApplyIfAlone();
   parts_.hooks.loaded();
   KIWI_RETURN_IF_ERROR(
       parts_.monitoring.metrics.Start());  // Metrics are up before the first reply.

@@ -49,7 +49,7 @@ class Server {
   std::unique_ptr<shard::Sharding> sharding_;  // Null on a node that cannot be part of a shard.
   std::unique_ptr<shard::RefusingBus> no_sharding_;
 
-  std::atomic<int64_t> shutdown_timeout_ms_{10'000};
+  std::atomic<int64_t> shutdown_timeout_ms_{0};
   bool stopped_ = false;
 };
 

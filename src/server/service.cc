@@ -17,7 +17,7 @@
 #include <utility>
 
 #include "base/log.h"
-#include "config/ini_file.h"
+#include "config/file.h"
 #include "memory/usage.h"
 
 namespace kiwi::server {
@@ -31,13 +31,13 @@ Status SystemError(const std::string& what) {
 }
 
 Result<gid_t> SocketGroup(const config::Config& config) {
-  const group* const found = getgrnam(config.Get<"unixsocketgroup">().c_str());
+  const group* const found = getgrnam(config.Read(ServiceRows).socket_group.c_str());
   if (found != nullptr) return found->gr_gid;
   return Status(StatusCode::kConfig, config.Where("unixsocketgroup") + ": there is no such group");
 }
 
 bool HasSocketGroup(const config::Config& config) {
-  return !config.Get<"unixsocket">().empty() && !config.Get<"unixsocketgroup">().empty();
+  return !config.GetText("unixsocket").empty() && !config.Read(ServiceRows).socket_group.empty();
 }
 
 std::string NotifySocket() {
@@ -47,12 +47,13 @@ std::string NotifySocket() {
 
 }  // namespace
 
-Service::Service(const config::Config& config) : config_(config) {
+Service::Service(const config::Config& config)
+    : config_(config), options_(config.Read(ServiceRows)) {
   if (IsSupervised(config)) notify_socket_ = NotifySocket();
 }
 
 bool Service::IsSupervised(const config::Config& config) {
-  return !NotifySocket().empty() && config.Get<"supervised">() != "no";
+  return !NotifySocket().empty() && config.Read(ServiceRows).supervised;
 }
 
 Service::~Service() {
@@ -64,8 +65,7 @@ Status Service::Check(const config::Config& config) {
 }
 
 Status Service::Detach() {
-  if (!config_.Get<"daemonize">() || !notify_socket_.empty() ||
-      std::getenv(kDetachedVariable) != nullptr) {
+  if (!options_.daemonize || !notify_socket_.empty() || std::getenv(kDetachedVariable) != nullptr) {
     return {};
   }
   int ends[2] = {};
@@ -92,7 +92,7 @@ Status Service::Detach() {
 Status Service::AnnounceReady() {
   if (HasSocketGroup(config_)) {
     KIWI_ASSIGN_OR_RETURN(const gid_t group, SocketGroup(config_));
-    if (chown(config_.Get<"unixsocket">().c_str(), static_cast<uid_t>(-1), group) != 0) {
+    if (chown(config_.GetText("unixsocket").c_str(), static_cast<uid_t>(-1), group) != 0) {
       return SystemError(config_.Where("unixsocketgroup"));
     }
   }
@@ -106,7 +106,7 @@ void Service::AnnounceStopping() const { NotifySystemd("STOPPING=1"); }
 
 // As in Redis, the server also runs without the file.
 void Service::WritePidFile() {
-  const std::string path = config_.Get<"pidfile">();
+  const std::string& path = options_.pid_file;
   if (path.empty()) return;
   if (std::ofstream(path) << getpid() << '\n' << std::flush) {
     pid_file_ = path;
@@ -117,7 +117,7 @@ void Service::WritePidFile() {
   }
 }
 
-// Until now, the errors of the start have gone to the terminal.
+// The terminal stays attached until now, so that it shows the errors of the start.
 void Service::ReleaseParent() {
   if (const int null = open("/dev/null", O_WRONLY | O_CLOEXEC); null >= 0) {
     dup2(null, STDOUT_FILENO);
@@ -162,6 +162,48 @@ Result<std::string> ReadStandardInput() {
   if (!kept) return SystemError("cannot keep the standard input");
   close(copy);
   return text;
+}
+
+LogOptions ServiceOptions::log() const {
+  return {.levels = *ParseLogLevels(log_level, module_log_levels),
+          .format = log_format,
+          .file = log_file};
+}
+
+config::Rows ServiceRows(ServiceOptions& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Int("runtime.shutdown-timeout", &o.shutdown_timeout_s, "10", 0, kIntMax, kRedis | kMutable,
+          "Maximum duration of a shutdown in seconds, at least 3. The server finishes running "
+          "requests first, and keeps the last 3 seconds for closing the log."),
+      Bool("runtime.daemonize", &o.daemonize, "no", kRedis,
+           "Continue in the background once the server is ready, unless systemd supervises it. "
+           "Without a logfile, the log is then discarded."),
+      Enum("runtime.supervised", &o.supervised, "no", "no|upstart|systemd|auto", kRedis,
+           "Unless it is no, tell systemd when the server is ready and when it stops "
+           "(Type=notify), if NOTIFY_SOCKET is set."),
+      Text("runtime.pidfile", &o.pid_file, "", kRedis | kPath,
+           "File that holds the process id while the server runs; empty: none."),
+      Text("network.unixsocketgroup", &o.socket_group, "", kRedis,
+           "Group that owns the unix socket; empty: that of the process."),
+      Enum("log.loglevel", &o.log_level, "notice",
+           "trace|debug|verbose|info|notice|warn|warning|error|nothing", kRedis | kMutable | kBasic,
+           "Least important level that is logged."),
+      Words("log.levels", &o.module_log_levels, "", kMutable,
+            "Levels of single modules, which are the folders of src/, as in \"raft=debug "
+            "net=error\". The others have loglevel."),
+      Enum("log.format", &o.log_format, "text", "text|json", kMutable,
+           "Format of log lines. json: one object a line, with time, level, module, event and "
+           "fields."),
+      Text("log.logfile", &o.log_file, "", kRedis | kBasic | kPath,
+           "Log file, to which lines are appended; empty: standard error."),
+  };
+}
+
+std::optional<config::Conflict> FindConflict(const ServiceOptions& options) {
+  const Result<LogLevels> levels = ParseLogLevels(options.log_level, options.module_log_levels);
+  if (levels.ok()) return std::nullopt;
+  return config::Conflict{"log.levels", std::string(levels.status().message())};
 }
 
 }  // namespace kiwi::server

@@ -1,14 +1,35 @@
-// Makes the process a service of its machine: daemonize, supervised, pidfile and unixsocketgroup.
+// Runs the process as a service: forks into the background, notifies systemd, writes the pid file and sets up the log.
 #pragma once
 
+#include <optional>
 #include <string>
+#include <vector>
 
+#include "base/log.h"
 #include "base/status.h"
 #include "config/config.h"
 
 namespace kiwi::server {
 
-// Only the main thread uses it.
+struct ServiceOptions {
+  int64_t shutdown_timeout_s = 0;
+  bool daemonize = false;
+  bool supervised = false;
+  std::string pid_file;
+  std::string socket_group;
+  std::string log_level;
+  std::vector<std::string> module_log_levels;
+  LogFormat log_format = LogFormat::kText;
+  std::string log_file;
+
+  // The options must have no conflict.
+  LogOptions log() const;
+};
+
+config::Rows ServiceRows(ServiceOptions& o);
+std::optional<config::Conflict> FindConflict(const ServiceOptions& options);
+
+// Only the main thread may use this class.
 class Service {
  public:
   explicit Service(const config::Config& config);
@@ -24,7 +45,7 @@ class Service {
   Status Detach();
   // Returns true if the server reports its state to systemd.
   static bool IsSupervised(const config::Config& config);
-  // Tells whoever has started the server that it accepts clients.
+  // Tells systemd or the waiting parent that the server accepts clients.
   Status AnnounceReady();
   void AnnounceStopping() const;
 
@@ -34,12 +55,13 @@ class Service {
   void NotifySystemd(const std::string& message) const;
 
   const config::Config& config_;
-  std::string notify_socket_;  // It is empty unless systemd supervises the server.
-  std::string pid_file_;       // It is empty until the file is written.
+  const ServiceOptions options_;
+  std::string notify_socket_;  // Empty unless systemd supervises the server.
+  std::string pid_file_;       // Empty until the file is written.
   int parent_pipe_ = -1;
 };
 
-// Returns the text of the standard input, and leaves it there for a server that restarts itself.
+// Returns the text of the standard input, and makes it readable again for a server that restarts itself.
 Result<std::string> ReadStandardInput();
 
 }  // namespace kiwi::server

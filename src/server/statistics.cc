@@ -91,7 +91,7 @@ void AddProcessStats(Components& parts, metrics::Report& out) {
   rows.Field("executable", OwnExecutable());
   rows.Field("config_file", config.file());
   rows.Constant("io_threads_active", 1);
-  rows.Field("availability_zone", config.Get<"availability-zone">());
+  rows.Field("availability_zone", config.GetText("availability-zone"));
   if (parts.dispatcher.draining()) rows.Constant("shutdown_in_milliseconds", 0);
 }
 
@@ -315,7 +315,7 @@ std::string Warnings(Components& parts) {
 
 void AddSettingsStats(Components& parts, metrics::Report& out) {
   if (const metrics::Rows rows(out, metrics::kInfoMemory); rows)
-    rows.Field("maxmemory_policy", parts.view.config->Get<"maxmemory-policy">());
+    rows.Field("maxmemory_policy", parts.view.config->GetText("maxmemory-policy"));
   if (const metrics::Rows rows(out, metrics::kInfoRaft); rows)
     rows.Field("warnings", Warnings(parts));
   const metrics::Rows rows(out, metrics::kPageRuntime);

@@ -22,7 +22,7 @@ namespace kiwi::shard {
 namespace {
 
 std::string MachineName(const config::Config& config) {
-  if (std::string host = config.Get<"shard.host">(); !host.empty()) return host;
+  if (std::string host = config.Read(ShardRows).host; !host.empty()) return host;
   std::array<char, 256> name{};
   (void)gethostname(name.data(), name.size() - 1);
   return name.data();
@@ -45,7 +45,7 @@ Space MachineMemory() {
 
 Space FullestDisk(const config::Config& config) {
   Space fullest;
-  for (const std::string& folder : {config.Get<"dir">(), config.Get<"raft.log-dir">()}) {
+  for (const std::string& folder : {config.GetText("dir"), config.GetText("raft.log-dir")}) {
     const Result<storage::DiskSpace> disk = storage::DiskSpaceOf(folder);
     if (!disk.ok() || (fullest.total_bytes != 0 && fullest.free_bytes <= disk->free_bytes))
       continue;
@@ -54,17 +54,10 @@ Space FullestDisk(const config::Config& config) {
   return fullest;
 }
 
-Policy BalancerPolicyOf(const config::Config& config) {
-  return {.dead_ms = config.Get<"shard.replace-after-ms">(),
-          .ill_ms = config.Get<"shard.ill-after-ms">(),
-          .rest_ms = config.Get<"shard.rest-ms">(),
-          .migration_bytes = static_cast<uint64_t>(config.Get<"shard.migration-bytes">())};
-}
-
 // Fills in the host, the zone, the load, the memory, and the disk with the least free space.
 Vitals MeasureMachine(const config::Config& config) {
   return {.host = MachineName(config),
-          .zone = config.Get<"availability-zone">(),
+          .zone = config.GetText("availability-zone"),
           .load_percent = MachineLoadPercent(),
           .memory = MachineMemory(),
           .disk = FullestDisk(config)};
@@ -96,7 +89,7 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
                        .measure_machine = [server] { return MeasureMachine(*server->config); },
                        .view = [this] { return identity_.View(); }}),
       balancer_(local(), {.reports = [this] { return directory_.reporter().Reports(); },
-                          .policy = [server] { return BalancerPolicyOf(*server->config); }}),
+                          .policy = [server] { return server->config->Read(ShardRows).policy; }}),
       check_in_(local(), {.bar = [this](const identity::Bar& bar) { (void)identity_.Serve(bar); },
                           .on_condition =
                               [this](const identity::Condition& condition) {
@@ -181,6 +174,28 @@ LocalShard Sharding::local() {
           .self = &self_,
           .nodes = &identity_.nodes(),
           .serving = &serving_};
+}
+
+config::Rows ShardRows(ShardOptions& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Text("shard.host", &o.host, "", kMutable,
+           "Name of the machine that this node runs on; empty: its host name. The balancer spreads "
+           "replicas and leaders over machines, and replicas over each node's availability-zone."),
+      Int("shard.replace-after-ms", &o.policy.dead_ms, kFromField, 1000, 2592000000, kMutable,
+          "Milliseconds for which a member must be dead before the balancer replaces it by a "
+          "spare. Only the value on the first shard's leader counts."),
+      Int("shard.ill-after-ms", &o.policy.ill_ms, kFromField, 100, 86400000, kMutable,
+          "Milliseconds for which a leader's health score must be below 50 before the balancer "
+          "moves its leadership. Only the value on the first shard's leader counts."),
+      Int("shard.rest-ms", &o.policy.rest_ms, kFromField, 100, 86400000, kMutable,
+          "Milliseconds for which the balancer leaves a shard alone after an action. Each failure "
+          "doubles it, up to 64 times. Only the value on the first shard's leader counts."),
+      Bytes("shard.migration-bytes", &o.policy.migration_bytes, kFromField, 64 * kKiB, kNoLimit,
+            kMutable,
+            "Maximum size of a migration that the balancer plans, unless it has only one slot. "
+            "Only the value on the first shard's leader counts."),
+  };
 }
 
 // --- statistics ---

@@ -13,6 +13,7 @@
 #include "commands/core/server_view.h"
 #include "config/config.h"
 #include "membership/services.h"
+#include "shard/plan/snapshot.h"
 #include "sharding/balancer/agent.h"
 #include "sharding/balancer/balancer.h"
 #include "sharding/directory/check_in_service.h"
@@ -24,6 +25,13 @@
 #include "sharding/shared/distributor.h"
 
 namespace kiwi::shard {
+
+struct ShardOptions {
+  std::string host;
+  Policy policy;
+};
+
+config::Rows ShardRows(ShardOptions& o);
 
 struct ShardFigures {
   KnownShards known;

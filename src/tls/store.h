@@ -9,6 +9,7 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
+#include "config/option.h"
 #include "tls/context.h"
 #include "tls/session.h"
 
@@ -25,6 +26,15 @@ struct Policy {
   std::vector<std::string> node_names = {};
   int64_t handshake_timeout_ms = 10'000;
 };
+
+struct StoreOptions {
+  int port = 0;
+  ContextOptions context;
+  Policy policy;
+  bool replication = false;  // tls-replication. Like policy.migrate, it turns TLS on between nodes.
+};
+
+config::Rows StoreRows(StoreOptions& o);
 
 struct Setup {
   Policy policy;

@@ -1,5 +1,4 @@
-// Any text is a configuration or an error that says why; and whatever a rewrite is asked to write into
-// a configuration is read back from it.
+// Checks that any text loads or gets an error message, and that a rewritten file loads with the wanted values.
 #include <cstdint>
 #include <cstdlib>
 #include <span>
@@ -10,13 +9,13 @@
 #include "base/text.h"
 #include "config/config.h"
 #include "config/loader.h"
-#include "config/option_table.h"
 #include "config/rewrite.h"
+#include "config/table.h"
 
 namespace {
 
 using kiwi::config::Config;
-using kiwi::config::kOptionCount;
+using kiwi::config::Options;
 using kiwi::config::Value;
 
 std::vector<Value> ValuesOf(std::string_view text) {
@@ -29,7 +28,7 @@ void ExpectReadBack(std::string_view text, std::span<const Value> wanted) {
   const auto rewritten = kiwi::config::RewriteText(text, wanted);
   if (!rewritten.ok()) return;  // a value that fits on no line
   const std::vector<Value> read = ValuesOf(*rewritten);
-  for (size_t i = 0; i < kOptionCount; ++i) {
+  for (size_t i = 0; i < Options().size(); ++i) {
     if (i == kiwi::config::IndexOf("rename-command")) continue;  // A rewrite leaves these lines.
     if (read[i].text != wanted[i].text) std::abort();
   }

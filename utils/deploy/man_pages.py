@@ -60,7 +60,7 @@ def describe_options(server):
         if comments:
             yield item(last.strip(), "\n".join(line.removeprefix("# ") for line in comments))
         else:
-            yield f".SS {escape(last)}"
+            yield f".SS {escape(last.removeprefix('# '))}"
 
 
 def main(programs, folder):

@@ -3,7 +3,7 @@
 #include <optional>
 
 #include "commands/core/args.h"
-#include "config/option_table.h"
+#include "config/table.h"
 
 namespace kiwi::commands {
 namespace {
@@ -13,7 +13,7 @@ constexpr std::string_view kRedacted = "(redacted)";
 // An unknown name may be the misspelt name of a secret.
 bool IsSecretOption(std::string_view name) {
   const std::optional<size_t> option = config::FindOption(name);
-  return !option || config::kOptions[*option].Has(config::kSecret);
+  return !option || config::Options()[*option].Has(config::kSecret);
 }
 
 // Redacts and consumes up to `count` arguments.

@@ -20,6 +20,7 @@ namespace kiwi {
 namespace acl {
 class AclUsers;
 class AuditLog;
+class ConfiguredUsers;
 }  // namespace acl
 namespace backup {
 struct Backups;
@@ -119,6 +120,7 @@ struct ServerView {
   config::Config* config = nullptr;
   const tls::Store* tls = nullptr;
   acl::AclUsers* users = nullptr;
+  acl::ConfiguredUsers* configured_users = nullptr;
   acl::AuditLog* audit = nullptr;
   connection::ClientRegistry* clients = nullptr;
   replication::DataFileMaker* data_files = nullptr;
@@ -139,9 +141,6 @@ struct ServerView {
   SharedView* shared = nullptr;  // Null if `sharding` is.
   std::function<ClusterState()> describe_cluster = {};
   std::function<void()> before_deferred_reply = {};  // Blocks during DEBUG PAUSE-READS.
-  // ACL LOAD and ACL SAVE. Their error messages are meant for the client.
-  std::function<Status()> load_users = {};
-  std::function<Status()> save_users = {};
 };
 
 }  // namespace kiwi::commands

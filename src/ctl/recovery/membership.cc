@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "base/random.h"
-#include "config/ini_file.h"
+#include "config/file.h"
 #include "ctl/output.h"
 #include "identity/admission.h"
 #include "storage/fs/filesystem.h"

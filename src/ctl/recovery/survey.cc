@@ -12,7 +12,7 @@
 #include <utility>
 
 #include "base/process.h"
-#include "config/ini_file.h"
+#include "config/file.h"
 #include "identity/recovery.h"
 #include "membership/remote_nodes.h"
 #include "raft/transport/transport.h"

@@ -4,7 +4,9 @@
 #include <algorithm>
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 
+#include "config/option.h"
 #include "raft/core/core.h"
 #include "raft/core/types.h"
 #include "raft/node/entry_codec.h"
@@ -57,5 +59,19 @@ struct NodeOptions {
     return std::max(outcome_wait_ns(), 2 * tick_ns() * core.election_ticks_end());
   }
 };
+
+config::Rows NodeRows(NodeOptions& o);
+
+// The timeouts in milliseconds. CoreOptions counts them in ticks.
+struct Timeouts {
+  int64_t heartbeat_ms = 0;
+  int64_t election_min_ms = 0;
+  int64_t election_max_ms = 0;  // 0 means twice the minimum.
+};
+
+config::Rows TimeoutRows(Timeouts& o);
+std::optional<config::Conflict> FindConflict(const Timeouts& timeouts);
+// Chooses the length of a tick, and converts the timeouts.
+void SetTicks(const Timeouts& timeouts, CoreOptions* core);
 
 }  // namespace kiwi::raft

@@ -11,9 +11,9 @@
 #include <vector>
 
 #include "base/fields.h"
+#include "base/host.h"
 #include "base/log.h"
 #include "base/random.h"
-#include "config/members.h"
 #include "identity/admission.h"
 #include "request/internal_write.h"
 #include "shard/core/check_in.h"
@@ -205,9 +205,7 @@ Status Unfit(std::string why) { return {StatusCode::kInvalidArgument, std::move(
 
 // Returns an error unless clients and the other shards can reach the nodes.
 Status CheckReachable(const raft::Membership& group, const raft::Membership& first) {
-  const auto loopback = [](const raft::Member& m) {
-    return config::IsLoopbackAddress(m.raft_host);
-  };
+  const auto loopback = [](const raft::Member& m) { return IsLoopbackAddress(m.raft_host); };
   for (const raft::Member& member : group.members) {
     const std::string node = "the node at " + identity::AddressOf(member).ToString();
     KIWI_RETURN_IF_ERROR(identity::CheckMember(member));

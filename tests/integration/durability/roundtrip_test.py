@@ -272,6 +272,21 @@ def test_a_user_of_the_command_line_may_also_be_in_the_rewritten_file():
     assert server.start().command("ACL", "USERS") == [b"bob", b"default"]
 
 
+def test_a_user_named_like_a_comment_is_rewritten():
+    server = ConfiguredServer("[network]\n", {}).start()
+    ok(server.command("ACL", "SETUSER", "#", "on"))
+    ok(server.command("CONFIG", "REWRITE"))
+
+
+def test_config_rewrite_overrides_an_included_default_user(tmp_path):
+    (tmp_path / "users.conf").write_text("user default on nopass ~* &* +@all\n")
+    server = ConfiguredServer(f"include {tmp_path}/users.conf\n", {}).start()
+    ok(server.command("CONFIG", "SET", "timeout", 55))
+    ok(server.command("CONFIG", "REWRITE"))
+    server.stop()
+    assert server.start().command("CONFIG", "GET", "timeout")[1] == b"55"
+
+
 def test_config_rewrite_refuses_a_file_that_contradicts_the_command_line():
     server = ConfiguredServer("", {"runtime.storage-threads-max": 2}).start()
     ok(server.command("CONFIG", "SET", "runtime.storage-threads-max", 4, "runtime.storage-threads-min", 3))

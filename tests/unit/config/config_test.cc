@@ -10,8 +10,8 @@
 #include <thread>
 
 #include "config/command_line.h"
-#include "config/ini_file.h"
-#include "config/secrets.h"
+#include "config/file.h"
+#include "keyspace/settings.h"
 #include "testing/source_dir.h"
 
 namespace kiwi::config {
@@ -30,7 +30,7 @@ std::unique_ptr<Config> Parsed(std::string_view text) {
   return std::move(config).value();
 }
 
-// Why the server would not start.
+// Returns the reason why the server would not start.
 std::string Refusal(std::string_view text, std::span<const Override> overrides = {}) {
   const auto config = Config::Parse(text, "k.conf", overrides);
   EXPECT_FALSE(config.ok());
@@ -45,16 +45,16 @@ std::string SetReply(Config* config, const Pairs& pairs) {
 
 TEST(Config, DefaultsByType) {
   const Config config;
-  EXPECT_EQ(config.Get<"port">(), 6379);
-  EXPECT_TRUE(config.Get<"protected-mode">());
-  EXPECT_EQ(config.Get<"raft.fsync">(), "always");
-  EXPECT_EQ(config.Get<"proto-max-bulk-len">(), 512 << 20);
-  EXPECT_THAT(config.Get<"bind">(), ElementsAre("127.0.0.1", "-::1"));
-  EXPECT_EQ(config.Get<"client-output-buffer-limit">().replica.soft_seconds, 60);
-  EXPECT_EQ(config.Get<"requirepass">(), "");
+  EXPECT_EQ(config.GetNumber("port"), 6379);
+  EXPECT_TRUE(config.GetNumber("protected-mode"));
+  EXPECT_EQ(config.GetText("raft.fsync"), "always");
+  EXPECT_EQ(config.GetNumber("proto-max-bulk-len"), 512 << 20);
+  EXPECT_THAT(config.GetWords("bind"), ElementsAre("127.0.0.1", "-::1"));
+  EXPECT_EQ(DefaultValues()[IndexOf("client-output-buffer-limit")].limits.replica.soft_seconds, 60);
+  EXPECT_EQ(config.GetText("requirepass"), "");
 }
 
-TEST(Config, FileThenCommandLine) {
+TEST(Config, CommandLineOverridesFile) {
   const std::vector<Override> overrides = {{"port", {"7000"}},
                                            {"raft.fsync", {"no"}},
                                            {"port", {"7001"}},
@@ -65,15 +65,15 @@ TEST(Config, FileThenCommandLine) {
       "k.conf", overrides);
   ASSERT_TRUE(config.ok()) << config.status().message();
   const Config& c = **config;
-  EXPECT_EQ(c.Get<"port">(), 7001);
-  EXPECT_EQ(c.Get<"timeout">(), 5);
-  EXPECT_EQ(c.Get<"maxmemory">(), 1 << 30);
-  EXPECT_EQ(c.Get<"raft.fsync">(), "no");
-  EXPECT_THAT(c.Get<"bind">(), ElementsAre("10.0.0.1", "10.0.0.2"));
-  EXPECT_EQ(c.Get<"requirepass">(), "a b");
+  EXPECT_EQ(c.GetNumber("port"), 7001);
+  EXPECT_EQ(c.GetNumber("timeout"), 5);
+  EXPECT_EQ(c.GetNumber("maxmemory"), 1 << 30);
+  EXPECT_EQ(c.GetText("raft.fsync"), "no");
+  EXPECT_THAT(c.GetWords("bind"), ElementsAre("10.0.0.1", "10.0.0.2"));
+  EXPECT_EQ(c.GetText("requirepass"), "a b");
 }
 
-TEST(Config, ABadValueIsNamedWithItsPlaceAndWhatIsAllowed) {
+TEST(Config, ErrorNamesPlaceAndAllowedValues) {
   EXPECT_EQ(Refusal("[network]\n\nport = 99999\n"),
             "k.conf:3: [network] port = 99999: argument must be between 0 and 65535 inclusive; "
             "allowed: an integer from 0 to 65535");
@@ -88,7 +88,7 @@ TEST(Config, ABadValueIsNamedWithItsPlaceAndWhatIsAllowed) {
   EXPECT_THAT(Refusal("[log]\nlogfile = \"a\n"), HasSubstr("k.conf:2: [log] logfile"));
 }
 
-TEST(Config, WhatIsUnknownIsComparedWithWhatIsKnown) {
+TEST(Config, UnknownNameGetsSuggestion) {
   EXPECT_EQ(Refusal("[network]\nprot = 1\n"),
             "k.conf:2: [network] prot: unknown key; did you mean \"port\"?");
   EXPECT_EQ(Refusal("[netwrok]\nport = 1\n"),
@@ -100,26 +100,35 @@ TEST(Config, WhatIsUnknownIsComparedWithWhatIsKnown) {
             "command line: --raft.fsnc: unknown option; did you mean \"raft.fsync\"?");
 }
 
+// Nodes with several initial members start with the keyspace's defaults, and others with the configuration's.
+TEST(Config, ReplicatedSettingsHaveOneDefault) {
+  const keyspace::KeyspaceOptions configured = Config().Read(keyspace::SettingRows);
+  for (const keyspace::Setting& setting : keyspace::kSettings) {
+    EXPECT_EQ(configured.*setting.value, keyspace::KeyspaceOptions().*setting.value)
+        << setting.name;
+  }
+}
+
 TEST(Config, IniTakesTheUsualSpellings) {
   const auto config = Parsed(
       "[network]\nprotected-mode = False # it's safe\nread-only = true\nenable-debug-command = "
       "true\n"
       "requirepass = \"a ; b # c\" ; why\n[log]\nloglevel = 'info' #why\n");
-  EXPECT_FALSE(config->Get<"protected-mode">());
-  EXPECT_TRUE(config->Get<"network.read-only">());
-  EXPECT_EQ(config->Get<"enable-debug-command">(), "yes");
-  EXPECT_EQ(config->Get<"requirepass">(), "a ; b # c");
-  EXPECT_EQ(config->Get<"loglevel">(), "info");
+  EXPECT_FALSE(config->GetNumber("protected-mode"));
+  EXPECT_TRUE(config->GetNumber("network.read-only"));
+  EXPECT_EQ(config->GetText("enable-debug-command"), "yes");
+  EXPECT_EQ(config->GetText("requirepass"), "a ; b # c");
+  EXPECT_EQ(config->GetText("loglevel"), "info");
   EXPECT_THAT(SetReply(config.get(), {{"protected-mode", "true"}}), HasSubstr("'yes' or 'no'"));
 }
 
 TEST(Config, IniCommentsNeverSwallowAPassword) {
   const auto config = Parsed("[network]\nrequirepass = #true\nuser = a on #0123 -get # why\n");
-  EXPECT_EQ(config->Get<"requirepass">(), "#true");
-  EXPECT_THAT(config->Get<"user">(), ElementsAre("a on #0123 -get"));
+  EXPECT_EQ(config->GetText("requirepass"), "#true");
+  EXPECT_THAT(config->GetWords("user"), ElementsAre("a on #0123 -get"));
 }
 
-TEST(Config, AKeyMayStandInTheFileOnce) {
+TEST(Config, IniRefusesRepeatedKey) {
   EXPECT_EQ(Refusal("[network]\nport = 1\n[log]\n[network]\nport = 2\n"),
             "k.conf:5: [network] port: set twice, first at k.conf:2");
   EXPECT_THAT(Refusal("[storage]\nhash-max-listpack-value = 1\nhash-max-ziplist-value = 2\n"),
@@ -127,13 +136,13 @@ TEST(Config, AKeyMayStandInTheFileOnce) {
 }
 
 TEST(Config, OldNameMayHaveAnotherSection) {
-  EXPECT_EQ(Parsed("[raft]\nlog-engine = leveldb\n")->Get<"storage.backend">(), "leveldb");
+  EXPECT_EQ(Parsed("[raft]\nlog-engine = leveldb\n")->GetText("storage.backend"), "leveldb");
   EXPECT_EQ(Parsed("")->Find("raft.log-engine"), "segments");
   EXPECT_THAT(Refusal("[storage]\nbackend = leveldb\n[raft]\nlog-engine = leveldb\n"),
               HasSubstr("set twice"));
 }
 
-TEST(Config, ValuesMustFitEachOther) {
+TEST(Config, RefusesConflictingValues) {
   EXPECT_EQ(Refusal("[runtime]\nnetwork-threads-min = 99\n"),
             "k.conf:2: [runtime] network-threads-min = 99: must be at most "
             "runtime.network-threads-max, which is 64");
@@ -143,7 +152,7 @@ TEST(Config, ValuesMustFitEachOther) {
   EXPECT_EQ(Refusal("[raft]\nelection-timeout-max-ms = 550\n"),
             "k.conf:2: [raft] election-timeout-max-ms = 550: must be at least one heartbeat above "
             "raft.election-timeout-min-ms, which is 500; allowed: 0, or at least 600");
-  // The line is that of the one that was given.
+  // The message gives the line of the option that the file sets.
   EXPECT_EQ(Refusal("[raft]\nheartbeat-ms = 400\n"),
             "k.conf:2: [raft] election-timeout-min-ms = 500 (the default): must be at least two "
             "heartbeats (raft.heartbeat-ms 400); allowed: at least 800");
@@ -156,25 +165,26 @@ TEST(Config, ValuesMustFitEachOther) {
               HasSubstr("command line: [fault] boot-id = x"));
   EXPECT_EQ(Refusal("[fault]\nfile-layer = yes\n"),
             "k.conf:2: [fault] file-layer = yes: needs fault.enabled yes; allowed: auto or no");
-  EXPECT_EQ(Parsed("[fault]\nenabled = yes\nfile-layer = yes\n")->Get<"fault.file-layer">(), "yes");
+  EXPECT_EQ(Parsed("[fault]\nenabled = yes\nfile-layer = yes\n")->GetText("fault.file-layer"),
+            "yes");
 }
 
-TEST(Config, TellsWhereAValueStands) {
+TEST(Config, WhereNamesFileAndLine) {
   const auto config = Parsed("[storage]\ndir = /data\n[metrics]\npassword = x\n");
   EXPECT_EQ(config->Where("dir"), "k.conf:2: [storage] dir = /data");
   EXPECT_EQ(config->Where("raft.port"), "k.conf: [raft] port = 0 (the default)");
   EXPECT_THAT(config->Where("metrics.password"), ::testing::Not(HasSubstr("x")));
 }
 
-TEST(Config, ASecretIsNeitherShownNorGuessed) {
+TEST(Config, SecretCannotBeReadOrGuessed) {
   const auto config = Parsed("[raft]\nsecret = x\n");
-  EXPECT_EQ(config->Get<"raft.secret">(), std::vector<std::string>{"x"});
+  EXPECT_EQ(config->GetWords("raft.secret"), std::vector<std::string>{"x"});
   EXPECT_EQ(config->Find("raft.secret"), "");
   EXPECT_EQ(SetReply(config.get(), {{"raft.secret", "x"}}),
             SetReply(config.get(), {{"raft.secret", "y"}}));
 }
 
-// The options that a file sets, by their places in the table, each with its value.
+// Returns the values that a file sets, by the index of their option.
 std::map<size_t, std::string> OptionsIn(const std::string& text) {
   std::map<size_t, std::string> found;
   const auto entries = ParseIni(text);
@@ -183,7 +193,7 @@ std::map<size_t, std::string> OptionsIn(const std::string& text) {
     const auto option = FindOption(entry.section, entry.key);
     EXPECT_TRUE(option.has_value()) << entry.line << ": " << entry.key;
     if (!option) continue;
-    const auto value = ParseValueText(kOptions[*option], entry.value, /*verbatim=*/false, {});
+    const auto value = ParseValueText(Options()[*option], entry.value, /*verbatim=*/false, {});
     EXPECT_TRUE(value.ok()) << entry.line << ": " << value.status().message();
     if (value.ok()) found[*option] = value->text;
   }
@@ -192,11 +202,18 @@ std::map<size_t, std::string> OptionsIn(const std::string& text) {
 
 TEST(Config, PrintedFileNamesEveryOptionWithItsDefault) {
   const std::map<size_t, std::string> found = OptionsIn(AllOptionsAsFile());
-  for (size_t i = 0; i < kOptionCount; ++i) {
-    if (kOptions[i].Has(kNoEffect)) continue;
-    ASSERT_EQ(found.count(i), 1U) << DisplayName(kOptions[i]) << " is missing";
-    EXPECT_EQ(found.at(i), DefaultValue(kOptions[i]).text) << DisplayName(kOptions[i]);
+  for (size_t i = 0; i < Options().size(); ++i) {
+    if (Options()[i].Has(kNoEffect)) continue;
+    ASSERT_EQ(found.count(i), 1U) << Options()[i].shown_name() << " is missing";
+    EXPECT_EQ(found.at(i), DefaultValues()[i].text) << Options()[i].shown_name();
   }
+}
+
+TEST(Config, PrintedFileBeginsWithAboutThirtyBasicOptions) {
+  const std::string text = AllOptionsAsFile();
+  const auto basic = OptionsIn(text.substr(0, text.find("# Advanced options")));
+  for (const auto& [option, value] : basic) EXPECT_TRUE(Options()[option].Has(kBasic));
+  EXPECT_THAT(basic.size(), ::testing::AllOf(::testing::Ge(25U), ::testing::Le(35U)));
 }
 
 TEST(Config, ShippedFileHasDefaults) {
@@ -206,7 +223,7 @@ TEST(Config, ShippedFileHasDefaults) {
   for (const auto& [option, value] : OptionsIn(*text)) {
     // The file opens the endpoint on loopback; several servers without a file must not collide.
     if (option == IndexOf("metrics.port")) continue;
-    EXPECT_EQ(value, DefaultValue(kOptions[option]).text) << DisplayName(kOptions[option]);
+    EXPECT_EQ(value, DefaultValues()[option].text) << Options()[option].shown_name();
   }
   EXPECT_TRUE(Config::Load(path.string(), {}).ok());
 }
@@ -228,7 +245,7 @@ TEST(ConfigSet, ChangesAllOrNothing) {
   EXPECT_EQ(config->Find("timeout"), "5");
 }
 
-TEST(ConfigSet, WhatTheStartFixesStays) {
+TEST(ConfigSet, RefusesImmutableOptions) {
   const auto config = Parsed("");
   EXPECT_EQ(
       SetReply(config.get(), {{"tcp-backlog", "5"}}),
@@ -238,26 +255,26 @@ TEST(ConfigSet, WhatTheStartFixesStays) {
   EXPECT_EQ(SetReply(config.get(), {{"tcp-backlog", "511"}}), "OK");
 }
 
-TEST(ConfigSet, BeginsWithWhatIsInForce) {
+TEST(ConfigSet, StartsFromReplicatedValues) {
   const auto config = Parsed("[storage]\ndatabases = 32\n");
   int64_t in_force = 20;
   config->BindReplicated([&] { return Config::InForce::result_type{{"databases", in_force}}; },
                          [](const Config&) { return Status(); });
   EXPECT_EQ(config->Find("databases"), "20");
   EXPECT_THAT(config->List(), Contains(Pair("databases", "20")));
-  EXPECT_EQ(config->Get<"databases">(), 32) << "as the file says";
+  EXPECT_EQ(config->GetNumber("databases"), 32) << "the value of the file";
   int64_t wanted = 0;
-  config->OnChange("maxmemory", [&](const Config& c) {
+  config->OnChange({"maxmemory"}, [&](const Config& c) {
     wanted = c.GetNumber("databases");
     return Status();
   });
   EXPECT_EQ(SetReply(config.get(), {{"maxmemory", "1mb"}}), "OK");
-  EXPECT_EQ(wanted, 20) << "another option's change leaves it as it is";
+  EXPECT_EQ(wanted, 20) << "a change of another option keeps the replicated value";
   in_force = 21;
   EXPECT_EQ(config->Find("databases"), "21");
 }
 
-TEST(ConfigSet, ARefusedSetReachesNeitherTheLogNorLaterListeners) {
+TEST(ConfigSet, RefusedSetReachesNeitherTheLogNorLaterListeners) {
   const auto config = Parsed("");
   std::vector<std::string> calls;
   const auto note = [&calls](const char* name) {
@@ -268,9 +285,9 @@ TEST(ConfigSet, ARefusedSetReachesNeitherTheLogNorLaterListeners) {
   };
   config->BindReplicated([] { return Config::InForce::result_type{{"maxmemory", 0}}; },
                          note("log"));
-  config->OnChange("timeout", note("earlier"));
-  config->OnChange("maxclients", [](const Config&) { return Status(StatusCode::kConfig, "no"); });
-  config->OnChange("tcp-keepalive", note("later"));
+  config->OnChange({"timeout"}, note("earlier"));
+  config->OnChange({"maxclients"}, [](const Config&) { return Status(StatusCode::kConfig, "no"); });
+  config->OnChange({"tcp-keepalive"}, note("later"));
   EXPECT_THAT(
       SetReply(
           config.get(),
@@ -298,7 +315,7 @@ TEST(ConfigSet, OutputLimitsChangeOneClassAtATime) {
             "normal 0 0 0 slave 268435456 67108864 60 pubsub 1 2 3");
 }
 
-TEST(ConfigSet, ValuesMustFitEachOther) {
+TEST(ConfigSet, RefusesConflictingValues) {
   const auto config = Parsed("");
   EXPECT_EQ(
       SetReply(config.get(), {{"runtime.scaling.storage-queue-low", "64"}}),
@@ -313,16 +330,16 @@ TEST(ConfigSet, ListenersSeeNewValuesAndMayRefuse) {
   const auto config = Parsed("");
   std::vector<int64_t> seen;
   int calls_for_two = 0;
-  config->OnChange("maxclients", [&](const Config& c) {
-    seen.push_back(c.Get<"maxclients">());
+  config->OnChange({"maxclients"}, [&](const Config& c) {
+    seen.push_back(c.GetNumber("maxclients"));
     return Status();
   });
   config->OnChange({"maxclients", "timeout"}, [&](const Config&) {
     ++calls_for_two;
     return Status();
   });
-  config->OnChange("timeout", [&](const Config& c) {
-    if (c.Get<"timeout">() != 13) return Status();
+  config->OnChange({"timeout"}, [&](const Config& c) {
+    if (c.GetNumber("timeout") != 13) return Status();
     return Status(StatusCode::kInvalidArgument, "not today");
   });
   EXPECT_EQ(SetReply(config.get(), {{"maxclients", "7"}, {"timeout", "3"}}), "OK");
@@ -330,9 +347,31 @@ TEST(ConfigSet, ListenersSeeNewValuesAndMayRefuse) {
   EXPECT_EQ(calls_for_two, 1);
   EXPECT_EQ(SetReply(config.get(), {{"maxclients", "8"}, {"timeout", "13"}}),
             "ERR CONFIG SET failed (possibly related to argument 'timeout') - not today");
-  EXPECT_THAT(seen, ElementsAre(7, 8, 7));  // told of both, then of the return
+  EXPECT_THAT(seen, ElementsAre(7, 8, 7));  // Both changes, then the rollback.
   EXPECT_EQ(config->Find("maxclients"), "7");
   EXPECT_EQ(config->Find("timeout"), "3");
+}
+
+struct Limits {
+  int timeout_s = 0;
+  std::string policy;
+};
+
+// Binds two rows of the table to another struct.
+Rows LimitRows(Limits& o) {
+  Rows rows = {Options()[IndexOf("timeout")], Options()[IndexOf("maxmemory-policy")]};
+  rows[0].field = &o.timeout_s;
+  rows[1].field = &o.policy;
+  return rows;
+}
+
+TEST(ConfigSet, OwnerGetsOneCallWithItsWholeStruct) {
+  const auto config = Parsed("timeout 5\n");
+  std::vector<std::pair<int, std::string>> calls;
+  config->Follow(LimitRows, [&](const Limits& o) { calls.emplace_back(o.timeout_s, o.policy); });
+  EXPECT_EQ(SetReply(config.get(), {{"maxclients", "7"}}), "OK");
+  EXPECT_EQ(SetReply(config.get(), {{"timeout", "6"}, {"maxmemory-policy", "allkeys-lru"}}), "OK");
+  EXPECT_THAT(calls, ElementsAre(Pair(5, "noeviction"), Pair(6, "allkeys-lru")));
 }
 
 TEST(ConfigSet, ReadersAndSettersDoNotDisturbEachOther) {
@@ -340,7 +379,7 @@ TEST(ConfigSet, ReadersAndSettersDoNotDisturbEachOther) {
   std::atomic<bool> done = false;
   std::thread reader([&] {
     while (!done) {
-      const std::string value = config->Get<"requirepass">();
+      const std::string value = config->GetText("requirepass");
       EXPECT_TRUE(value.empty() || value == std::string(value.size(), value[0]));
     }
   });
@@ -352,7 +391,7 @@ TEST(ConfigSet, ReadersAndSettersDoNotDisturbEachOther) {
   reader.join();
 }
 
-TEST(CommandLine, ActsAreNoOptions) {
+TEST(CommandLine, RestoreFlagIsNotAnOption) {
   const std::vector<std::string> args = {"--port", "7000", "--restore-from", "monday"};
   const auto line = ParseCommandLine(args);
   ASSERT_TRUE(line.ok());

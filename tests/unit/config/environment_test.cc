@@ -1,5 +1,3 @@
-#include "config/environment.h"
-
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
@@ -8,7 +6,8 @@
 #include <set>
 
 #include "config/config.h"
-#include "config/ini_file.h"
+#include "config/file.h"
+#include "config/loader.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::config {
@@ -42,8 +41,8 @@ TEST_F(Variables, HaveDistinctNames) {
   // These belong to kiwi-ctl, the systemd unit and the key command.
   std::set<std::string> names = {"KIWI_KEY_FILE", "KIWI_IMPORT_AUTH", "KIWI_ARGS",
                                  "KIWI_SHELL_COMMAND"};
-  for (size_t i = 0; i < kOptionCount; ++i) {
-    EXPECT_TRUE(names.insert(VariableName(i)).second || kOptions[i].Has(kNoEffect))
+  for (size_t i = 0; i < Options().size(); ++i) {
+    EXPECT_TRUE(names.insert(VariableName(i)).second || Options()[i].Has(kNoEffect))
         << VariableName(i);
   }
 }
@@ -53,9 +52,9 @@ TEST_F(Variables, RankBetweenFileAndCommandLine) {
   Export("KIWI_RAFT_NODE_ID", "2");
   Export("KIWI_TIMEOUT", "");
   const auto config = Load("port 1\nraft.node-id 1\ntimeout 1\n", {{"port", {"3"}}}).value();
-  EXPECT_EQ(config->Get<"port">(), 3);
-  EXPECT_EQ(config->Get<"raft.node-id">(), 2);
-  EXPECT_EQ(config->Get<"timeout">(), 1);
+  EXPECT_EQ(config->GetNumber("port"), 3);
+  EXPECT_EQ(config->GetNumber("raft.node-id"), 2);
+  EXPECT_EQ(config->GetNumber("timeout"), 1);
 }
 
 TEST_F(Variables, AreReadLikeOneArgument) {
@@ -64,15 +63,15 @@ TEST_F(Variables, AreReadLikeOneArgument) {
   Export("KIWI_PROTECTED_MODE", "false");
   Export("KIWI_REQUIREPASS_FILE", Write("password", "hush\n"));
   const auto config = Load().value();
-  EXPECT_THAT(config->Get<"bind">(), ::testing::ElementsAre("*", "-::*"));
-  EXPECT_EQ(config->Get<"dir">(), "/my data");
-  EXPECT_FALSE(config->Get<"protected-mode">());
-  EXPECT_EQ(config->Get<"requirepass">(), "hush");
+  EXPECT_THAT(config->GetWords("bind"), ::testing::ElementsAre("*", "-::*"));
+  EXPECT_EQ(config->GetText("dir"), "/my data");
+  EXPECT_FALSE(config->GetNumber("protected-mode"));
+  EXPECT_EQ(config->GetText("requirepass"), "hush");
 }
 
 TEST_F(Variables, AddLinesToRepeatableOptions) {
   Export("KIWI_USER", "bert on\n\ncarl on\n");
-  EXPECT_THAT(Load("", {{"user", {"anna on"}}}).value()->Get<"user">(),
+  EXPECT_THAT(Load("", {{"user", {"anna on"}}}).value()->GetWords("user"),
               ::testing::ElementsAre("anna on", "bert on", "carl on"));
 }
 
@@ -83,7 +82,7 @@ TEST_F(Variables, RefusalNamesTheVariable) {
       ::testing::StartsWith("environment variable KIWI_RAFT_FSYNC: [raft] fsync = sometimes: "));
 }
 
-TEST_F(Variables, OfOtherProgramsAreIgnored) {
+TEST_F(Variables, ForeignOnesAreIgnored) {
   Export("KIWI_PORT", "tcp://10.0.0.1:6379");
   Export("KIWI_METRICS_PORT", "tcp://10.0.0.2:9121");
   for (const char* name : {"KIWI_SERVICE_HOST", "KIWI_SERVICE_PORT", "KIWI_PORT_6379_TCP_PORT",

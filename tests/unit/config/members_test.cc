@@ -1,11 +1,9 @@
-// Who begins a cluster: what of raft.initial-members and the addresses beside it stops the start, and
-// what the operator is told.
-#include "config/members.h"
-
+// Checks the errors about raft.initial-members, raft.join and the addresses of a node.
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
 #include "config/config.h"
+#include "membership/cluster_options.h"
 
 namespace kiwi::config {
 namespace {
@@ -18,7 +16,7 @@ constexpr std::string_view kThree = "1@10.0.0.1:1,2@b.example:2,3@[fd00::3]:3";
 
 constexpr const char* kStrongSecret = "0123456789abcdef0123456789abcdef";
 
-// Of a file in which raft.port stands in line 2 and `line` in line 3.
+// Returns the error for a file with raft.port in line 2 and `line` in line 3, or an empty string.
 std::string MembersRefusal(std::string_view line,
                            const Override& option = {"raft.secret", {kStrongSecret}}) {
   const auto config = Config::Parse("[raft]\nport = 7000\n" + std::string(line) + "\n", "k.conf",
@@ -30,23 +28,23 @@ std::string RefusalOfMembers(std::string_view members) {
   return MembersRefusal("initial-members = " + std::string(members));
 }
 
-TEST(Members, AddressesOfAllForms) {
-  const auto members = ParseMembers(kThree);
+TEST(Members, AcceptsAllAddressForms) {
+  const auto members = membership::ParseMembers(kThree);
   ASSERT_TRUE(members.ok()) << members.status().message();
   ASSERT_EQ(members->size(), 3U);
   EXPECT_EQ((*members)[1].host, "b.example");
   EXPECT_EQ((*members)[2].host, "fd00::3");
   EXPECT_EQ((*members)[2].port, 3);
   EXPECT_EQ(RefusalOfMembers(kThree), "");
-  EXPECT_EQ(RefusalOfMembers("1@localhost:1"), "") << "one that names itself";
+  EXPECT_EQ(RefusalOfMembers("1@localhost:1"), "") << "a single member may list itself";
   EXPECT_EQ(RefusalOfMembers(""), "");
 }
 
-TEST(Members, RefusalSaysWhereWhatAndWhatIsAllowed) {
+TEST(Members, ErrorNamesPlaceAndAllowedValues) {
   EXPECT_EQ(RefusalOfMembers("1@a:1,2@b:2"),
             "k.conf:3: [raft] initial-members = 1@a:1,2@b:2: two members tolerate no failure: "
-            "without either of them there is no majority; allowed: " +
-                std::string(kMembersAllowed));
+            "without either of them there is no majority; allowed: id@host:port,id@host:port,… "
+            "with one or at least three members; ids above 0, ids and addresses distinct");
 }
 
 TEST(Members, EachFaultIsNamed) {
@@ -74,7 +72,7 @@ TEST(Members, EachFaultIsNamed) {
   }
 }
 
-TEST(Members, AddressesOfThisNode) {
+TEST(Members, ChecksOwnAddresses) {
   EXPECT_THAT(MembersRefusal("bind = node.example"),
               HasSubstr("[raft] bind = node.example: is not an IP address"));
   EXPECT_EQ(MembersRefusal("bind = ::1"), "");
@@ -86,13 +84,14 @@ TEST(Members, AddressesOfThisNode) {
   EXPECT_THAT(MembersRefusal("announce-host = 1.2.3"), HasSubstr("others can reach this node"));
 }
 
-TEST(Members, OtherMachinesReachNoRaftPortWithoutASecret) {
+TEST(Members, ReachableRaftPortNeedsStrongSecret) {
   const Override none{"timeout", {"0"}};
   EXPECT_THAT(MembersRefusal("bind = 10.0.0.1", none),
               AllOf(StartsWith("k.conf:3: [raft] bind = 10.0.0.1: other machines can reach"),
                     HasSubstr("allowed: a raft.secret")));
   EXPECT_NE(MembersRefusal("bind = ::*\nannounce-host = a.example", none), "");
-  EXPECT_NE(MembersRefusal("bind = 10.0.0.1\nsecret =", none), "") << "an empty one is none";
+  EXPECT_NE(MembersRefusal("bind = 10.0.0.1\nsecret =", none), "")
+      << "an empty secret does not count";
   EXPECT_EQ(MembersRefusal("bind = 127.8.0.1", none), "");
   EXPECT_EQ(MembersRefusal("bind = ::1", none), "");
   const std::string strong = "bind = 10.0.0.1\nsecret = " + std::string(kStrongSecret);
@@ -105,7 +104,7 @@ TEST(Members, OtherMachinesReachNoRaftPortWithoutASecret) {
             std::string::npos);
 }
 
-TEST(Members, PortsOfThisNode) {
+TEST(Members, ChecksOwnPorts) {
   EXPECT_THAT(MembersRefusal("[network]\nport = 7000"),
               HasSubstr("k.conf:2: [raft] port = 7000: clients connect to this port"));
   EXPECT_EQ(MembersRefusal("bind = 10.0.0.1\n[network]\nport = 7000"), "");
@@ -120,7 +119,7 @@ TEST(Members, PortsOfThisNode) {
               HasSubstr("k.conf:2: [raft] port = 0 (the default): raft.initial-members needs it"));
 }
 
-TEST(Members, WhomANodeAsksToJoin) {
+TEST(Members, ChecksJoinList) {
   EXPECT_EQ(MembersRefusal("join = 10.0.0.1:7000,[::1]:7000,node-3:7000"), "");
   EXPECT_THAT(MembersRefusal("join = 1@a:7000"), HasSubstr("\"1@a:7000\" is not host:port"));
   EXPECT_THAT(MembersRefusal("join = a:7000,b"), HasSubstr("\"b\" is not host:port"));
@@ -134,7 +133,7 @@ TEST(Members, WhomANodeAsksToJoin) {
   EXPECT_THAT(std::string(no_port.status().message()), HasSubstr("raft.join needs it"));
 }
 
-TEST(Members, ReplicationFactor) {
+TEST(Members, ChecksReplicationFactor) {
   EXPECT_EQ(MembersRefusal("replication-factor = 3\ninitial-members = " + std::string(kThree)), "");
   EXPECT_THAT(MembersRefusal("replication-factor = 1\ninitial-members = " + std::string(kThree)),
               HasSubstr("names 3 nodes, all of which vote; allowed: 0 (every node votes), or at "

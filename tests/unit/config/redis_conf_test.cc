@@ -1,4 +1,3 @@
-#include "config/redis_conf.h"
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
@@ -6,7 +5,7 @@
 #include <fstream>
 
 #include "config/config.h"
-#include "config/ini_file.h"
+#include "config/file.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::config {
@@ -42,7 +41,7 @@ class RedisConf : public ::testing::Test {
   const kiwi::testing::TempDir folder_;
 };
 
-TEST_F(RedisConf, TheFirstSettingDecidesTheForm) {
+TEST_F(RedisConf, FirstSettingDecidesTheForm) {
   for (const char* text : {"", "# [a]\n", "\n port 1\n", "requirepass a=b", "requirepass =b"})
     EXPECT_TRUE(IsRedisConf(text)) << text;
   for (const char* text : {"# a\n[log]\n", "; a\n", "port = 1", "port=1", "\xef\xbb\xbf[log]"})
@@ -55,20 +54,20 @@ TEST_F(RedisConf, ReadsQuotesUnitsAndRepeatedDirectives) {
       "bind \"* -::*\"\nsave 900 1\nsave 60 5\nreplicaof NO ONE\nraft.fsync no\n"
       "client-output-buffer-limit normal 1 2 3\nclient-output-buffer-limit pubsub 1kb 0 0\n"
       "user a on #00\nuser b '>x y'\nmetrics.token 'a b'\n");
-  EXPECT_EQ(config->Get<"port">(), 2);
-  EXPECT_EQ(config->Get<"maxmemory">(), 2'000'000'000);
-  EXPECT_EQ(config->Get<"requirepass">(), "aA ; # b");
-  EXPECT_THAT(config->Get<"bind">(), ElementsAre("*", "-::*"));
+  EXPECT_EQ(config->GetNumber("port"), 2);
+  EXPECT_EQ(config->GetNumber("maxmemory"), 2'000'000'000);
+  EXPECT_EQ(config->GetText("requirepass"), "aA ; # b");
+  EXPECT_THAT(config->GetWords("bind"), ElementsAre("*", "-::*"));
   EXPECT_EQ(config->Find("save"), "900 1 60 5");
-  EXPECT_EQ(config->Get<"raft.fsync">(), "no");
+  EXPECT_EQ(config->GetText("raft.fsync"), "no");
   EXPECT_EQ(config->Find("client-output-buffer-limit"),
             "normal 1 2 3 slave 268435456 67108864 60 pubsub 1024 0 0");
-  EXPECT_THAT(config->Get<"user">(), ElementsAre("a on #00", "b '>x y'"));
-  EXPECT_THAT(config->Get<"metrics.token">(), ElementsAre("a b"));
+  EXPECT_THAT(config->GetWords("user"), ElementsAre("a on #00", "b '>x y'"));
+  EXPECT_THAT(config->GetWords("metrics.token"), ElementsAre("a b"));
   EXPECT_EQ(Started("save 1 1\n", {{"save", {""}}, {"save", {"2", "2"}}})->Find("save"), "2 2");
 }
 
-TEST_F(RedisConf, RefusesWhatItCannotHonour) {
+TEST_F(RedisConf, RefusesUnsupportedDirectives) {
   EXPECT_THAT(WhyRefused("\nprot 1\n"),
               HasSubstr("redis.conf:2: prot: unknown option; did you mean"));
   EXPECT_THAT(WhyRefused("requirepass\n"), HasSubstr("wrong number of arguments"));
@@ -86,7 +85,7 @@ TEST_F(RedisConf, OneWarningListsTheOptionsWithoutEffect) {
       Started("bind ::1\nappendonly no\nsave \"\"\nappendfsync no\n", {{"hz", {"10"}}});
   EXPECT_THAT(
       config->warnings(),
-      ElementsAre(HasSubstr("raft.fsync=always options=\"appendfsync appendonly hz save\"")));
+      ElementsAre(HasSubstr("raft.fsync=always options=\"appendfsync appendonly save hz\"")));
   EXPECT_THAT(Started("bind ::1\n")->warnings(), IsEmpty());
   EXPECT_THAT(Started("port 1\n")->warnings(), ElementsAre(HasSubstr("bind is not set")));
 }
@@ -97,10 +96,10 @@ TEST_F(RedisConf, IncludesFilesInOrder) {
   Write("own.ini", "[raft]\nfsync = no\n[network]\ntimeout = 3\n");
   const std::string parts = "port 9\ninclude " + folder_.Child("*.part") + "\nmaxclients 9\n";
   const auto config = Started(parts + "include /nonexistent/*.conf\n");
-  EXPECT_EQ(config->Get<"timeout">(), 2);
-  EXPECT_EQ(config->Get<"port">(), 1);
-  EXPECT_EQ(config->Get<"maxclients">(), 9);
-  EXPECT_EQ(Started(parts, {{"include", {folder_.Child("own.ini")}}})->Get<"timeout">(), 3);
+  EXPECT_EQ(config->GetNumber("timeout"), 2);
+  EXPECT_EQ(config->GetNumber("port"), 1);
+  EXPECT_EQ(config->GetNumber("maxclients"), 9);
+  EXPECT_EQ(Started(parts, {{"include", {folder_.Child("own.ini")}}})->GetNumber("timeout"), 3);
 }
 
 TEST_F(RedisConf, RefusesMissingFilesAndCycles) {
@@ -113,10 +112,10 @@ TEST_F(RedisConf, RefusesMissingFilesAndCycles) {
 TEST_F(RedisConf, PathsStartFromDir) {
   Write("more.conf", "aclfile users.acl\n");
   const auto config = Started("logfile a.log\ndir " + folder_.Child("") + "\ninclude more.conf\n");
-  EXPECT_EQ(config->Get<"logfile">(), folder_.Child("a.log"));
-  EXPECT_EQ(config->Get<"aclfile">(), folder_.Child("users.acl"));
+  EXPECT_EQ(config->GetText("logfile"), folder_.Child("a.log"));
+  EXPECT_EQ(config->GetText("aclfile"), folder_.Child("users.acl"));
   EXPECT_THAT(Rewritten(*config, {{"tls-cert-file", "a.pem"}}), HasSubstr(folder_.Child("a.pem")));
-  EXPECT_EQ(Started("[log]\nlogfile = a.log\n", {{"dir", {"/d"}}})->Get<"logfile">(), "a.log");
+  EXPECT_EQ(Started("[log]\nlogfile = a.log\n", {{"dir", {"/d"}}})->GetText("logfile"), "a.log");
 }
 
 TEST_F(RedisConf, RewriteKeepsTheForm) {
@@ -137,7 +136,7 @@ TEST_F(RedisConf, RewriteOverridesIncludedFiles) {
   config->SetUsersInForce([] { return std::vector<std::string>{"a off", "b off"}; });
   const std::string text = Rewritten(*config, {{"timeout", "3"}, {"save", "9 9"}});
   EXPECT_EQ(text, include + "timeout 3\nuser a off\nuser b off\nsave \"\"\nsave 9 9\n");
-  EXPECT_THAT(Started(text)->Get<"user">(), ElementsAre("a off", "b off"));
+  EXPECT_THAT(Started(text)->GetWords("user"), ElementsAre("a off", "b off"));
   config->SetUsersInForce([] { return std::vector<std::string>{"a off"}; });
   EXPECT_FALSE(config->Rewrite().ok()) << "the deleted user would come back";
 }

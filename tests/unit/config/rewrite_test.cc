@@ -8,7 +8,7 @@
 #include <fstream>
 
 #include "config/config.h"
-#include "config/ini_file.h"
+#include "config/file.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::config {
@@ -38,7 +38,7 @@ class ConfigRewrite : public ::testing::Test {
   const std::string path_ = folder_.Child("kiwi.conf");
 };
 
-TEST_F(ConfigRewrite, ChangesOnlyWhatChanged) {
+TEST_F(ConfigRewrite, KeepsUnchangedLines) {
   const auto config = Started(
       "# mine\n[network]\nport = 7000 ; as agreed\n\n; sizes\nproto-max-bulk-len = 1mb\n"
       "timeout = 5 ; seconds\n\n[storage]\n  # deep\nmaxmemory = 2gb\n");
@@ -52,34 +52,33 @@ TEST_F(ConfigRewrite, AddsKeysToTheirSections) {
   EXPECT_EQ(Rewritten(config.get(), {{"timeout", "9"},
                                      {"slowlog-max-len", "3"},
                                      {"maxmemory", "5"},
-                                     {"set-max-intset-entries", "7"}}),
+                                     {"maxmemory-samples", "7"}}),
             "[network]\nport = 7000\ntimeout = 9\n\n# last words\n[log]\nslowlog-max-len = 3\n"
-            "\n[storage]\nmaxmemory = 5\nset-max-intset-entries = 7\n");
+            "\n[storage]\nmaxmemory = 5\nmaxmemory-samples = 7\n");
 }
 
-TEST_F(ConfigRewrite, WithoutAChangeTheFileStaysAsItIs) {
+TEST_F(ConfigRewrite, LeavesCurrentFileAlone) {
   const std::string text = "[network]\nport=7000\nproto-max-bulk-len =   1mb ; why\n[log]";
   const auto config = Started(text);
   EXPECT_EQ(Rewritten(config.get(), {}), text);
 }
 
-TEST_F(ConfigRewrite, ADefaultIsWrittenWhereTheFileSaysOtherwise) {
+TEST_F(ConfigRewrite, WritesDefaultOverOldValue) {
   const auto config = Started("[network]\ntimeout = 5\n");
   EXPECT_EQ(Rewritten(config.get(), {{"timeout", "0"}}), "[network]\ntimeout = 0\n");
 }
 
-TEST_F(ConfigRewrite, WhatItWritesIsReadBack) {
-  const auto config =
-      Started("[network]\nrequirepass = old\n[runtime.priority]\nlow-commands =\n a\n b\n");
+TEST_F(ConfigRewrite, OutputLoadsAgain) {
+  const auto config = Started("[network]\nrequirepass = old\n[tls]\nnode-names =\n a\n b\n");
   std::string many;
-  for (int i = 0; i < 60; ++i) many += "command" + std::to_string(i) + " ";
+  for (int i = 0; i < 60; ++i) many += "node" + std::to_string(i) + " ";
   Rewritten(config.get(), {{"requirepass", " x ; \"y\" \\ # "},
-                           {"runtime.priority.low-commands", many},
+                           {"tls.node-names", many},
                            {"client-output-buffer-limit", "normal 1 2 3"}});
   const auto again = Config::Load(path_, {});
   ASSERT_TRUE(again.ok()) << again.status().message();
   EXPECT_EQ((*again)->List(), config->List());
-  EXPECT_EQ((*again)->Get<"runtime.priority.low-commands">().size(), 60U);
+  EXPECT_EQ((*again)->GetWords("tls.node-names").size(), 60U);
 }
 
 TEST_F(ConfigRewrite, LongPasswordsSurviveARestart) {
@@ -90,11 +89,11 @@ TEST_F(ConfigRewrite, LongPasswordsSurviveARestart) {
     Rewritten(config.get(), {{"requirepass", password}});
     const auto again = Config::Load(path_, {});
     ASSERT_TRUE(again.ok()) << again.status().message();
-    EXPECT_EQ((*again)->Get<"requirepass">(), password);
+    EXPECT_EQ((*again)->GetText("requirepass"), password);
   }
 }
 
-TEST_F(ConfigRewrite, AFileThatNoStartWouldReadIsNotWritten) {
+TEST_F(ConfigRewrite, RefusesToWriteOversizedFile) {
   const std::string text =
       "[network]\nport = 7000\n# " + std::string(kMaxFileBytes - 1000, 'x') + "\n";
   const auto config = Started(text);
@@ -105,12 +104,12 @@ TEST_F(ConfigRewrite, AFileThatNoStartWouldReadIsNotWritten) {
   EXPECT_EQ(ReadConfigFile(path_).value(), text);
 }
 
-TEST_F(ConfigRewrite, APasswordThatNobodyCouldGiveIsRefused) {
+TEST_F(ConfigRewrite, RefusesPasswordTooLongForAuth) {
   const auto config = Started("[network]\n");
   EXPECT_TRUE(config->Set(Pairs{{"requirepass", std::string(16385, 'x')}}).has_value());
 }
 
-TEST_F(ConfigRewrite, KeepsTheModeAndLeavesNothingBehind) {
+TEST_F(ConfigRewrite, KeepsModeAndLeavesNoTemporaryFile) {
   const auto config = Started("[network]\n");
   ASSERT_EQ(::chmod(path_.c_str(), 0600), 0);
   Rewritten(config.get(), {{"timeout", "9"}});
@@ -130,7 +129,7 @@ TEST_F(ConfigRewrite, NeedsAFile) {
   EXPECT_EQ(started->Rewrite().code(), StatusCode::kIo);
 }
 
-TEST_F(ConfigRewrite, TheCommandLineIsWrittenToo) {
+TEST_F(ConfigRewrite, WritesFlagsToo) {
   std::ofstream(path_) << "[network]\nport = 1\n";
   const std::vector<Override> overrides = {{"port", {"7000"}}, {"raft.fsync", {"no"}}};
   const auto config = Config::Load(path_, overrides);
@@ -138,11 +137,11 @@ TEST_F(ConfigRewrite, TheCommandLineIsWrittenToo) {
   EXPECT_EQ(Rewritten(config->get(), {}), "[network]\nport = 7000\n\n[raft]\nfsync = no\n");
 }
 
-// What is written comes from the server, and takes the place of the first line.
+// The server's users replace the first `user` line.
 TEST_F(ConfigRewrite, EachUserHasALine) {
   const std::string text = "[network]\nport = 7000\nuser = a on\n# more\nuser = b >\"x y\"\n";
   const auto config = Started(text);
-  EXPECT_EQ(config->Get<"user">(), (std::vector<std::string>{"a on", "b >\"x y\""}));
+  EXPECT_EQ(config->GetWords("user"), (std::vector<std::string>{"a on", "b >\"x y\""}));
   EXPECT_EQ(config->Find("user"), "") << "they hold passwords";
   EXPECT_EQ(Rewritten(config.get(), {}), text);
   std::vector<std::string> users = {"c off", "d on"};

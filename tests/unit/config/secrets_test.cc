@@ -1,13 +1,12 @@
-#include "config/secrets.h"
-
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
 #include <cstdlib>
 #include <fstream>
 
+#include "config/command_line.h"
 #include "config/config.h"
-#include "config/ini_file.h"
+#include "config/file.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::config {
@@ -42,9 +41,9 @@ class Secrets : public ::testing::Test {
 };
 
 TEST_F(Secrets, EachHasAFileOption) {
-  for (size_t i = 0; i < kOptionCount; ++i) {
-    if (!kOptions[i].MayBeExternal()) continue;
-    EXPECT_EQ(FindOption(DisplayName(kOptions[i]) + "-file"), FileOptionOf(i));
+  for (size_t i = 0; i < Options().size(); ++i) {
+    if (!HasFileOption(Options()[i])) continue;
+    EXPECT_EQ(FindOption(std::string(Options()[i].shown_name()) + "-file"), i + 1);
   }
 }
 
@@ -54,17 +53,17 @@ TEST_F(Secrets, ComeFromFiles) {
                            "\n[raft]\nbind = 10.0.0.1\nport = 1\nsecret-file = " +
                            Write("many", a + " " + b + "\n" + c + "\n"))
                           .value();
-  EXPECT_EQ(config->Get<"requirepass">(), " two \"words");
-  EXPECT_THAT(config->Get<"raft.secret">(), ElementsAre(a, b, c));
+  EXPECT_EQ(config->GetText("requirepass"), " two \"words");
+  EXPECT_THAT(config->GetWords("raft.secret"), ElementsAre(a, b, c));
 }
 
 TEST_F(Secrets, EnvironmentRanksBetweenFileAndCommandLine) {
   const std::string text = "[network]\nrequirepass = file\n";
   setenv("KIWI_REQUIREPASS", "", 1);
-  EXPECT_EQ(Load(text).value()->Get<"requirepass">(), "file");
+  EXPECT_EQ(Load(text).value()->GetText("requirepass"), "file");
   setenv("KIWI_REQUIREPASS", "variable", 1);
-  EXPECT_EQ(Load(text).value()->Get<"requirepass">(), "variable");
-  EXPECT_EQ(Load(text, {{"requirepass", {"line"}}}).value()->Get<"requirepass">(), "line");
+  EXPECT_EQ(Load(text).value()->GetText("requirepass"), "variable");
+  EXPECT_EQ(Load(text, {{"requirepass", {"line"}}}).value()->GetText("requirepass"), "line");
   EXPECT_STREQ(std::getenv("KIWI_REQUIREPASS"), "variable") << "a restart needs it";
 }
 

@@ -15,9 +15,8 @@
 #include "datadir/identity.h"
 #include "identity/admission.h"
 #include "membership/peer_router.h"
+#include "server/options.h"
 #include "server/server.h"
-#include "server/settings/settings.h"
-#include "server/settings/settings_cluster.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::membership {

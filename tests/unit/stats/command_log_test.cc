@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "commands/core/redact.h"
-#include "config/option_table.h"
+#include "config/table.h"
 #include "stats/latency.h"
 
 namespace kiwi::stats {
@@ -20,7 +20,7 @@ void Log(CommandLog& log, std::vector<std::string_view> args) {
 }
 
 TEST(SlowlogTest, HidesEverySecretOption) {
-  for (const config::OptionSpec& row : config::kOptions) {
+  for (const config::OptionSpec& row : config::Options()) {
     if (!row.Has(config::kSecret)) continue;
     const std::string name = std::string(row.section) + "." + std::string(row.name);
     const std::vector<std::string_view> args = {"CONFIG", "SET", name, "value"};

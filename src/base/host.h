@@ -1,0 +1,18 @@
+// Classifies host names and numeric addresses, without looking them up.
+#pragma once
+
+#include <string>
+#include <string_view>
+
+namespace kiwi {
+
+// Returns true for a numeric IPv4 or IPv6 address.
+bool IsNumericAddress(const std::string& text);
+// Returns true for a numeric address or a well-formed host name.
+bool IsHost(const std::string& text);
+// Returns true for a numeric address that only this machine can reach.
+bool IsLoopbackAddress(const std::string& text);
+// Returns true for the addresses that listen on all interfaces: *, ::*, 0.0.0.0 and ::.
+bool IsWildcardAddress(std::string_view text);
+
+}  // namespace kiwi

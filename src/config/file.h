@@ -1,0 +1,47 @@
+// Reads configuration files, and splits their text into entries. A file has one of two forms:
+//
+// - INI: [sections] with `key = value` lines. An indented line continues the value above it. ; and # begin a comment,
+//   at the start of a line or after a blank.
+// - Redis's form: each line is a directive, which is a name and its arguments, or a comment that begins with #.
+#pragma once
+
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+
+namespace kiwi::config {
+
+inline constexpr size_t kMaxFileBytes = 1 << 20;
+
+struct IniEntry {
+  int line = 0;       // Counted from 1.
+  int last_line = 0;  // The last continuation line.
+  std::string section;
+  std::string key;
+  std::string value;  // The lines joined by blanks, without comments and outer blanks.
+};
+
+struct Directive {
+  int line = 0;           // Counted from 1.
+  std::string name;       // In lower case.
+  std::string arguments;  // The rest of the line, with its quotes.
+};
+
+// Returns the whole file. Returns kConfig if it cannot be read or exceeds kMaxFileBytes.
+Result<std::string> ReadConfigFile(const std::string& path);
+// Returns kConfig for a pipe, a socket or a terminal, which a server could not read again when it restarts itself.
+Status CheckRereadable(const std::string& path);
+
+// Tells the form of a file by its first line that is not a comment.
+bool IsRedisConf(std::string_view text);
+
+// The parsers return kConfig with the number of the wrong line: "12: …".
+Result<std::vector<Directive>> ParseRedisConf(std::string_view text);
+Result<std::vector<IniEntry>> ParseIni(std::string_view text);
+
+// Returns the comment at the end of an INI line with this key, including the blanks before it. May be empty.
+std::string_view IniComment(std::string_view line, std::string_view key);
+
+}  // namespace kiwi::config

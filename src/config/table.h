@@ -1,0 +1,106 @@
+// The table of all options, and the conversion of their values from and to text. The table is built at its first use
+// and never changes, so all functions are thread-safe. An option is identified by its index in Options().
+//
+// Redis's options are shown without their section ("port"), and Kiwi's own with it ("raft.fsync"). Either may be
+// written either way unless that is ambiguous: "fsync" and "network.port" work too.
+#pragma once
+
+#include <cstddef>
+#include <deque>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "config/option.h"
+
+namespace kiwi::config {
+
+// A function that returns the rows for the fields of a struct.
+template <typename T>
+using RowsOf = Rows (*)(T&);
+
+class TableBuilder {
+ public:
+  template <typename T>
+  void Add(RowsOf<T> rows_of) {
+    T defaults{};
+    AddRows(rows_of(defaults));
+  }
+  void AddRows(const Rows& rows);
+  // Groups the rows by section, in the order of first appearance. The builder must outlive the result.
+  Rows Build() const;
+
+ private:
+  std::string_view Keep(std::string text) { return texts_.emplace_back(std::move(text)); }
+
+  Rows rows_;
+  std::deque<std::string> texts_;
+};
+
+// server/options.cc defines these two functions, because only that folder knows all features.
+void AddFeatureOptions(TableBuilder* table);
+std::optional<Conflict> FindFeatureConflict(std::span<const Value> values);
+
+// Returns the options of Redis and Valkey that no feature of Kiwi implements.
+Rows UnimplementedRedisOptions();
+
+std::span<const OptionSpec> Options();
+std::span<const Value> DefaultValues();
+
+// Returns the index of an option that must exist, given its shown or its full name.
+size_t IndexOf(std::string_view name);
+// Accepts any spelling of a name or an alias, in any case.
+std::optional<size_t> FindOption(std::string_view name);
+// Looks up a key of an INI file.
+std::optional<size_t> FindOption(std::string_view section, std::string_view name);
+bool IsSection(std::string_view section);
+
+// Return the most similar known name, or an empty string if none is close.
+std::string NearestOption(std::string_view name);
+std::string NearestOption(std::string_view section, std::string_view name);
+std::string NearestSection(std::string_view section);
+
+// Returns a phrase such as "an integer from 0 to 65535".
+std::string DescribeAllowed(const OptionSpec& row);
+// Returns true if more than one word may follow the option's name.
+bool TakesSeveralWords(const OptionSpec& row);
+// Returns true if the next row of the table is NAME-file, which reads this secret from a file.
+bool HasFileOption(const OptionSpec& row);
+// Returns the name of the environment variable: KIWI_PORT, KIWI_RAFT_SECRET, KIWI_REQUIREPASS_FILE.
+std::string VariableName(size_t option);
+
+// Sets the fields of `rows`. Here and below, `values` has an element for each of Options().
+void StoreValues(const Rows& rows, std::span<const Value> values);
+template <typename T>
+T ReadValues(RowsOf<T> rows_of, std::span<const Value> values) {
+  T options{};
+  StoreValues(rows_of(options), values);
+  return options;
+}
+// Returns the first conflict between the values.
+std::optional<Conflict> FindConflict(std::span<const Value> values);
+
+// The parsers return kInvalidArgument, with Redis's message for CONFIG SET. `current` supplies the parts that the input
+// leaves out: earlier lines, and the other classes of output limits.
+
+// With `verbatim`, a single value is taken as it is, as in CONFIG SET. Otherwise it is unquoted, as in a file.
+Result<Value> ParseValueText(const OptionSpec& row, std::string_view text, bool verbatim,
+                             const Value& current);
+// Parses the words after --name. One word may hold several (`--bind "a b"`), and true and false mean yes and no.
+Result<Value> ParseArguments(const OptionSpec& row, std::span<const std::string> words,
+                             const Value& current);
+// Returns the value with this Value::number.
+Result<Value> ParseNumber(const OptionSpec& row, int64_t number);
+// Parses a secret's file or variable. Quotes have no special meaning. A single value loses its final line breaks, and
+// white space separates several values. Errors never quote `text`.
+Result<Value> ParseSecret(const OptionSpec& row, const std::string& text);
+
+// Returns the value of a kLines option.
+Value LinesValue(std::vector<std::string> lines);
+// Returns the words of a value, quoted as a file needs them. An empty value has none.
+std::vector<std::string> FileWords(const OptionSpec& row, const Value& value);
+
+}  // namespace kiwi::config

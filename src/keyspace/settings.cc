@@ -1,0 +1,120 @@
+#include "keyspace/settings.h"
+
+#include <algorithm>
+
+namespace kiwi::keyspace {
+namespace {
+namespace rows {
+
+using namespace config;  // NOLINT(google-build-using-namespace)
+
+constexpr Setting kAll[] = {
+    {&KeyspaceOptions::databases,
+     Int("storage.databases", {}, kFromField, 1, 16384, kRedis | kMutable,
+         "Number of databases for SELECT. It cannot be lowered below a database that holds keys. "
+         "Equal on all nodes.")},
+    {&KeyspaceOptions::hash_max_listpack_entries,
+     Int("storage.hash-max-listpack-entries", {}, kFromField, 0, kUint32Max, kRedis | kMutable,
+         "Maximum number of fields of a hash that is stored packed in one block. Equal on all "
+         "nodes.",
+         "hash-max-ziplist-entries")},
+    {&KeyspaceOptions::hash_max_listpack_value,
+     Bytes("storage.hash-max-listpack-value", {}, kFromField, 0, kUint32Max, kRedis | kMutable,
+           "Maximum length of a field or value of a packed hash, in bytes. Equal on all nodes.",
+           "hash-max-ziplist-value")},
+    {&KeyspaceOptions::set_max_intset_entries,
+     Int("storage.set-max-intset-entries", {}, kFromField, 0, kUint32Max, kRedis | kMutable,
+         "Maximum number of members of a set of integers that is stored packed. Equal on all "
+         "nodes.")},
+    {&KeyspaceOptions::set_max_listpack_entries,
+     Int("storage.set-max-listpack-entries", {}, kFromField, 0, kUint32Max, kRedis | kMutable,
+         "Maximum number of members of any other set that is stored packed. Equal on all nodes.")},
+    {&KeyspaceOptions::set_max_listpack_value,
+     Bytes("storage.set-max-listpack-value", {}, kFromField, 0, kUint32Max, kRedis | kMutable,
+           "Maximum length of a member of a packed set, in bytes. Equal on all nodes.")},
+    {&KeyspaceOptions::zset_max_listpack_entries,
+     Int("storage.zset-max-listpack-entries", {}, kFromField, 0, kUint32Max, kRedis | kMutable,
+         "Maximum number of members of a sorted set that is stored packed. Equal on all nodes.",
+         "zset-max-ziplist-entries")},
+    {&KeyspaceOptions::zset_max_listpack_value,
+     Bytes("storage.zset-max-listpack-value", {}, kFromField, 0, kUint32Max, kRedis | kMutable,
+           "Maximum length of a member of a packed sorted set, in bytes. Equal on all nodes.",
+           "zset-max-ziplist-value")},
+    {&KeyspaceOptions::hll_sparse_max_bytes,
+     Bytes("storage.hll-sparse-max-bytes", {}, kFromField, 0, kNoLimit, kRedis | kMutable,
+           "Maximum size of a HyperLogLog that is stored sparse. Equal on all nodes.")},
+    {&KeyspaceOptions::stream_node_max_bytes,
+     Bytes("storage.stream-node-max-bytes", {}, kFromField, 0, kNoLimit, kRedis | kMutable,
+           "Maximum size of a block of a stream; 0: no limit. Equal on all nodes.")},
+    {&KeyspaceOptions::stream_node_max_entries,
+     Int("storage.stream-node-max-entries", {}, kFromField, 0, kNoLimit, kRedis | kMutable,
+         "Maximum number of entries in a block of a stream; 0: no limit. Equal on all nodes.")},
+    {&KeyspaceOptions::stream_idmp_duration,
+     Int("storage.stream-idmp-duration", {}, kFromField, 1, 86400, kRedis | kMutable,
+         "Seconds for which XADD IDMP recognises a duplicate, unless XCFGSET says otherwise. Equal "
+         "on all nodes.")},
+    {&KeyspaceOptions::stream_idmp_maxsize,
+     Int("storage.stream-idmp-maxsize", {}, kFromField, 1, 10000, kRedis | kMutable,
+         "Number of messages of each producer that XADD IDMP remembers, unless XCFGSET says "
+         "otherwise. Equal on all nodes.")},
+    {&KeyspaceOptions::maxmemory,
+     Bytes("storage.maxmemory", {}, kFromField, 0, kNoLimit, kRedis | kMutable | kBasic,
+           "Memory limit: above it, commands that need more memory are refused; 0: no limit. Equal "
+           "on all nodes.")},
+    {&KeyspaceOptions::maxmemory_policy,
+     Enum("storage.maxmemory-policy", {}, kFromField,
+          "volatile-lru|volatile-lfu|volatile-random|volatile-ttl|allkeys-lru|allkeys-lfu|allkeys-"
+          "random|noeviction|volatile-lrfu|allkeys-lrfu|volatile-lrm|allkeys-lrm",
+          kRedis | kMutable | kBasic,
+          "Keys that are evicted to keep maxmemory: of all keys or of those with a time to live, "
+          "the least recently used (lru), the least frequently used (lfu), by both (lrfu, which "
+          "misses least), the least recently modified (lrm), any, or those that expire soonest. "
+          "noeviction: none. Equal on all nodes.")},
+    {&KeyspaceOptions::maxmemory_samples,
+     Int("storage.maxmemory-samples", {}, kFromField, 1, 1000, kRedis | kMutable,
+         "Number of keys compared to find one to remove. Higher values choose better and cost "
+         "more. Equal on all nodes.")},
+    {&KeyspaceOptions::lfu_log_factor,
+     Int("storage.lfu-log-factor", {}, kFromField, 0, kIntMax, kRedis | kMutable,
+         "Accesses that raise a key's frequency, for the lfu policies: higher values tell busy "
+         "keys apart. Equal on all nodes.")},
+    {&KeyspaceOptions::lfu_decay_time,
+     Int("storage.lfu-decay-time", {}, kFromField, 0, kIntMax, kRedis | kMutable,
+         "Minutes without access that lower a key's frequency by one; 0: it never falls. Equal on "
+         "all nodes.")},
+    {&KeyspaceOptions::proto_max_bulk_len,
+     Bytes("network.proto-max-bulk-len", {}, kFromField, kMiB, kStringBytesMax, kRedis | kMutable,
+           "Maximum length of a command's argument and of a string value. Equal on all nodes.")},
+    {&KeyspaceOptions::notify_keyspace_events,
+     Row(OptionType::kEvents, "storage.notify-keyspace-events", {}, kFromField, kRedis | kMutable,
+         "Changes of keys that are published: K and E choose the channels (__keyspace@0__:key, "
+         "__keyevent@0__:event), S, T, I and V those that name fields of hashes, the other letters "
+         "the classes of events, A nearly all of them; empty: none. Equal on all nodes.")},
+    {&KeyspaceOptions::apply_work_limit,
+     Int("storage.apply-work-limit", {}, kFromField, 1000, kApplyLimitMax, kMutable,
+         "Work that one script or transaction may do, or a single command beyond reading its keys. "
+         "One unit is a Lua instruction; the default lasts 3 to 25 seconds. Equal on all nodes.")},
+    {&KeyspaceOptions::apply_growth_limit,
+     Bytes("storage.apply-growth-limit", {}, kFromField, 0, kApplyLimitMax, kMutable,
+           "Bytes of values that one script, transaction or command may add beyond its arguments; "
+           "0: maxmemory but at least 64mb, or 512mb without maxmemory. Equal on all nodes.")},
+};
+
+}  // namespace rows
+}  // namespace
+
+constexpr std::span<const Setting> kSettings = rows::kAll;
+
+const Setting* FindSetting(std::string_view name) {
+  const auto found = std::ranges::find(kSettings, name, &Setting::name);
+  return found != kSettings.end() ? &*found : nullptr;
+}
+
+config::Rows SettingRows(KeyspaceOptions& options) {
+  config::Rows all;
+  for (const Setting& setting : kSettings)
+    all.emplace_back(setting.row).field = &(options.*setting.value);
+  return all;
+}
+
+}  // namespace kiwi::keyspace

@@ -1,0 +1,99 @@
+#include "raft/node/node_options.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include "raft/node/proposal.h"
+
+namespace kiwi::raft {
+
+config::Rows NodeRows(NodeOptions& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  constexpr int64_t kBatchBytesMax = 512 * kMiB;
+  static_assert(kBatchBytesMax <= static_cast<int64_t>(kProposalBytesMax / 2));
+  return {
+      Enum("raft.fsync", &o.fsync, kFromField, "always|everysec|no", kBasic,
+           "When an acknowledged write reaches the disk. always: before its reply; one sync serves "
+           "many writes. everysec: a crash of the machine may lose the last second. no: it may "
+           "lose more."),
+      Enum("raft.read-mode", &o.read_mode, kFromField, "lease|readindex", kMutable,
+           "How a leader makes sure before a read that it still leads. lease: by its clock, which "
+           "may drift by clock-drift-percent. readindex: by asking a majority for each batch of "
+           "reads."),
+      Int("raft.clock-drift-percent", &o.core.clock_drift_percent, "10", 0, 50, 0,
+          "Maximum percentage by which the clock of this node runs too fast or too slow."),
+      Int("raft.leader-wait-ms", &o.leader_wait_ms, kFromField, 0, 600000, 0,
+          "Milliseconds that requests wait for a leader before they are answered -LOADING. A write "
+          "whose leader was lost waits twice as long for its outcome."),
+      Bytes("raft.snapshot-bytes", &o.checkpoints.growth_bytes, kFromField, 64 * kKiB, kNoLimit,
+            kMutable,
+            "Write a checkpoint when the log has grown by at least this much. The log before the "
+            "checkpoint is then deleted.")
+          .AtMost("raft.log-max-bytes"),
+      Int("raft.snapshot-percent", &o.checkpoints.growth_percent, kFromField, 0, 10000, kMutable,
+          "Write a checkpoint only when the log has grown by this percentage of the data's memory. "
+          "Higher values write less to the disk, but a restart after a crash takes longer."),
+      Int("raft.snapshot-entries", &o.checkpoints.entries, kFromField, 0, kNoLimit, 0,
+          "Write a checkpoint after this many entries, whatever their size; 0: never. For tests."),
+      Bytes("raft.log-max-bytes", &o.checkpoints.log_max_bytes, kFromField, kMiB, kNoLimit,
+            kMutable,
+            "Maximum size of the log, at least two entries and four times the growth that triggers "
+            "a checkpoint. Writes slow down if a checkpoint would not finish before that size. "
+            "They are refused at that size if checkpoints fail, because only a checkpoint shortens "
+            "the log."),
+      Bytes("raft.max-entry-bytes", &o.max_entry_bytes, kFromField, 4096, kBatchBytesMax, 0,
+            "Maximum size of an entry that combines several commands. A larger command gets an "
+            "entry of its own.")
+          .AtMost("raft.log-max-bytes"),
+      Bytes("raft.max-uncommitted-bytes", &o.core.max_uncommitted_bytes, kFromField, kMiB, kNoLimit,
+            0, "Maximum size of proposed writes that are not committed yet. Further writes wait."),
+      Int("raft.storage-retry-ms", &o.storage_retry_ms, kFromField, 10, 60000, 0,
+          "Milliseconds between attempts to write the log again after its disk failed or was "
+          "full."),
+      Bytes("storage.checkpoint-bytes-per-second", &o.checkpoints.bytes_per_second, "64mb", 0,
+            kNoLimit, kMutable,
+            "Rate at which a checkpoint saves the data, so that the log can still use the disk; 0: "
+            "no limit. A checkpoint goes faster while the log grows quickly."),
+  };
+}
+
+config::Rows TimeoutRows(Timeouts& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Int("raft.heartbeat-ms", &o.heartbeat_ms, "100", 10, 60000, 0,
+          "Milliseconds between a leader's heartbeats."),
+      Int("raft.election-timeout-min-ms", &o.election_min_ms, "500", 20, 600000, 0,
+          "Shortest time without a leader before a node starts an election, at least two "
+          "heartbeats. Each node waits a random time, up to raft.election-timeout-max-ms; less if "
+          "its connection to the leader broke."),
+      Int("raft.election-timeout-max-ms", &o.election_max_ms, "0", 0, 1200000, 0,
+          "Longest time without a leader before a node starts an election, at least one heartbeat "
+          "above the shortest; 0: twice the shortest. A narrow range causes more split votes."),
+  };
+}
+
+std::optional<config::Conflict> FindConflict(const Timeouts& timeouts) {
+  const auto [heartbeat, min, max] = timeouts;
+  if (min < 2 * heartbeat) {
+    return config::Conflict{
+        "raft.election-timeout-min-ms",
+        fmt::format("must be at least two heartbeats (raft.heartbeat-ms {})", heartbeat),
+        fmt::format("at least {}", 2 * heartbeat), "raft.heartbeat-ms"};
+  }
+  // Nodes that all draw the same timeout would split their votes again and again.
+  if (max == 0 || max >= min + heartbeat) return std::nullopt;
+  return config::Conflict{
+      "raft.election-timeout-max-ms",
+      fmt::format("must be at least one heartbeat above raft.election-timeout-min-ms, which is {}",
+                  min),
+      fmt::format("0, or at least {}", min + heartbeat), "raft.election-timeout-min-ms"};
+}
+
+void SetTicks(const Timeouts& timeouts, CoreOptions* core) {
+  // Ticks are short, so that two nodes rarely draw the same election timeout.
+  core->tick_ms = std::max<int64_t>(5, timeouts.heartbeat_ms / 5);
+  core->heartbeat_ticks = static_cast<int>(timeouts.heartbeat_ms / core->tick_ms);
+  core->election_ticks = static_cast<int>(timeouts.election_min_ms / core->tick_ms);
+  core->election_ticks_max = static_cast<int>(timeouts.election_max_ms / core->tick_ms);
+}
+
+}  // namespace kiwi::raft

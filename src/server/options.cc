@@ -1,0 +1,429 @@
+#include "server/options.h"
+
+#include <spdlog/fmt/fmt.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+#include <cerrno>
+#include <cstring>
+#include <utility>
+#include <vector>
+
+#include "base/host.h"
+#include "commands/core/renames.h"
+#include "net/resolver.h"
+#include "script/watch.h"
+#include "server/descriptors.h"
+#include "server/server.h"
+#include "server/service.h"
+#include "sharding/sharding.h"
+#include "stats/options.h"
+#include "storage/fs/filesystem.h"
+
+namespace kiwi::server {
+namespace {
+
+using config::Config;
+using config::Conflict;
+
+// --- conflicts between features ---
+
+std::optional<Conflict> FindPortConflict(const net::ListenerOptions& clients, int tls_port,
+                                         const membership::MemberOptions& member) {
+  const auto overlaps = [&member](std::string_view address) {
+    if (address.starts_with('-')) address.remove_prefix(1);
+    return address == member.bind || IsWildcardAddress(address);
+  };
+  if (member.port != 0 && (member.port == clients.port || member.port == tls_port) &&
+      (IsWildcardAddress(member.bind) || std::ranges::any_of(clients.bind, overlaps))) {
+    return Conflict{"raft.port", "clients connect to this port at the same address",
+                    "a port other than those for clients"};
+  }
+  const bool tcp = clients.port != 0 || tls_port != 0;
+  if (!tcp && clients.unix_socket.empty())
+    return Conflict{"port", "without a TCP port or a unixsocket no client could connect"};
+  if (tcp && clients.bind.empty())
+    return Conflict{"bind", "names no address to listen on; to turn TCP off, set port to 0"};
+  return std::nullopt;
+}
+
+std::optional<Conflict> FindTlsConflict(std::span<const config::Value> values) {
+  const auto is_set = [values](std::string_view name) {
+    const std::string& text = values[config::IndexOf(name)].text;
+    return !text.empty() && text != "no" && text != "0";
+  };
+  const auto missing = [](std::string_view name, std::string_view by) {
+    return Conflict{name, fmt::format("is needed for {}", by), "a PEM file", by};
+  };
+  if (is_set("tls-client-cert-file") && !is_set("tls-client-key-file")) {
+    return missing("tls-client-key-file", "tls-client-cert-file");
+  }
+  // These options turn TLS on. The flag is true if the option makes Kiwi verify peers' certificates.
+  const std::pair<std::string_view, bool> uses[] = {
+      {"tls-port", is_set("tls-auth-clients")},
+      {"network.sentinel-tls-port", is_set("tls-auth-clients")},
+      {"tls-cluster", true},
+      {"tls-replication", true},
+      {"tls.cluster-transition", true},
+      {"metrics.tls", values[config::IndexOf("metrics.tls")].text == "mutual"}};
+  for (const auto& [use, verifies] : uses) {
+    if (!is_set(use)) continue;
+    if (!is_set("tls-cert-file")) return missing("tls-cert-file", use);
+    if (!is_set("tls-key-file")) return missing("tls-key-file", use);
+    if (verifies && !is_set("tls-ca-cert-file") && !is_set("tls-ca-cert-dir")) {
+      return missing("tls-ca-cert-file", use);
+    }
+  }
+  if (!is_set("raft.port") || is_set("raft.secret") || is_set("tls.node-names"))
+    return std::nullopt;
+  for (const std::string_view use : {"tls-cluster", "tls-replication", "tls.cluster-transition"}) {
+    if (!is_set(use)) continue;
+    return Conflict{use, "needs raft.secret or tls.node-names to tell nodes from clients"};
+  }
+  return std::nullopt;
+}
+
+// --- the start ---
+
+std::string BackupFolder(const Config& config) {
+  const std::string folder = config.Read(backup::BackupRows);
+  return folder.empty() ? config.GetText("dir") + "/backups" : folder;
+}
+
+PortNumbers PortsOf(const Config& config) {
+  const sentinel::SentinelOptions sentinel = config.Read(sentinel::SentinelRows);
+  PortNumbers ports;
+  ports[PortKind::kPlain] = config.Read(AcceptorRows).listener.port;
+  ports[PortKind::kTls] = config.Read(tls::StoreRows).port;
+  ports[PortKind::kSentinel] = sentinel.port;
+  ports[PortKind::kSentinelTls] = sentinel.tls_port;
+  return ports;
+}
+
+raft::Member SelfOf(const membership::MemberOptions& member, const PortNumbers& ports) {
+  return membership::MakeSelf(member, ports[PortKind::kPlain], ports[PortKind::kTls]);
+}
+
+// Like Redis, the server takes the first IPv4 address of a host name.
+Result<std::string> ListenAddressOf(const std::string& host) {
+  if (IsNumericAddress(host) || IsWildcardAddress(host)) return host;
+  KIWI_ASSIGN_OR_RETURN(const net::HostAddresses found, net::LookUpHost(host));
+  const auto ipv4 = std::ranges::find_if(
+      found, [](const std::string& address) { return address.find(':') == std::string::npos; });
+  return ipv4 != found.end() ? *ipv4 : found.front();
+}
+
+// Returns `bind` with numeric addresses, each of them once.
+Result<std::vector<std::string>> ListenAddresses(const Config& config) {
+  std::vector<std::string> addresses;
+  for (const std::string& word : config.GetWords("bind")) {
+    const bool optional = word.starts_with('-');
+    const Result<std::string> address = ListenAddressOf(word.substr(optional ? 1 : 0));
+    if (!address.ok() && !optional) return address.status().WithContext(config.Where("bind"));
+    if (!address.ok() || std::ranges::count(addresses, *address) != 0) continue;
+    addresses.push_back((optional ? "-" : "") + *address);
+  }
+  return addresses;
+}
+
+// Returns 0 if this user may write to the path, or may create it. Otherwise returns an errno.
+int WriteAccessError(std::string path) {
+  while (access(path.c_str(), W_OK) != 0) {
+    if (errno != ENOENT || path == ".") return errno;
+    path = storage::ParentPath(path);
+  }
+  return 0;
+}
+
+// --- changes that can fail ---
+
+Status CheckMaxClients(const Config& config, const Components& parts) {
+  const int64_t wanted = config.GetNumber("maxclients");
+  const int64_t fit = ClientsThatFit(wanted, parts.options.descriptors_reserved);
+  if (fit >= wanted) return {};
+  return {StatusCode::kConfig,
+          "The operating system is not able to handle the specified number of clients, try with " +
+              std::to_string(fit)};
+}
+
+// The other nodes of a cluster send clients to the ports that this node announced at its start.
+Status ChangePorts(const Config& config, Components* parts) {
+  const PortNumbers ports = PortsOf(config);
+  const membership::ClientAddress now =
+      membership::ClientAddressOf(SelfOf(parts->options.member, ports));
+  const membership::ClientAddress& announced = parts->options.client_address;
+  if (parts->cluster != nullptr &&
+      (now.port != announced.port || now.tls_port != announced.tls_port)) {
+    return {StatusCode::kInvalidArgument,
+            "the other nodes send clients to the old port; change it in the configuration file and "
+            "restart this node"};
+  }
+  // A port that closes comes first, because the other kind may take its number.
+  std::array kinds = {PortKind::kPlain, PortKind::kTls};
+  if (ports[PortKind::kTls] == 0) std::swap(kinds[0], kinds[1]);
+  for (const PortKind kind : kinds) {
+    KIWI_RETURN_IF_ERROR(parts->acceptor.ports()
+                             .MoveTo(kind, ports[kind])
+                             .WithContext("Unable to listen on this port"));
+  }
+  parts->membership.roster.SetOwnPorts(now.port, now.tls_port);
+  return {};
+}
+
+// Each of these can fail, so they run only if CONFIG SET names their options.
+void BindListeners(Config* config, Components* parts) {
+  config->OnChange({"maxclients"}, [parts](const Config& c) { return CheckMaxClients(c, *parts); });
+  // A new TLS port needs its certificates first.
+  config->OnChange(tls::StoreRows, [config, parts](const tls::StoreOptions&) {
+    return ConfigureTls(*config, parts->options).WithContext("Unable to update TLS configuration");
+  });
+  config->OnChange({"port", "tls-port"},
+                   [parts](const Config& c) { return ChangePorts(c, parts); });
+  config->OnChange({"bind"}, [parts](const Config& c) {
+    return parts->acceptor.ports()
+        .Rebind(c.GetWords("bind"))
+        .WithContext("Failed to bind to specified addresses");
+  });
+}
+
+void ApplyDispatchOptions(const request::DispatchOptions& options, Components* parts) {
+  const runtime::ChannelOptions& channel = options.channel;
+  parts->channel.SetScheduling(channel.weighted, channel.weights);
+  parts->engine->node().proposer().queue().SetScheduling(channel.weighted, channel.weights);
+  for (size_t level = 0; level < runtime::kPriorityCount; ++level)
+    parts->channel.SetCapacity(static_cast<runtime::Priority>(level), channel.capacity[level]);
+  parts->workers.SetReserve(options.reserve_worker);
+  parts->dispatcher.SetInlineExecution(options.inline_execution);
+  parts->path.admission.RefuseWrites(request::Admission::kReadOnly, options.read_only);
+}
+
+}  // namespace
+
+ServerOptions MakeServerOptions(const Config& config) {
+  ServerOptions options;
+  options.member = config.Read(membership::MemberRows);
+  options.backup_dir = BackupFolder(config);
+  options.audit = config.Read(acl::AuditRows);
+  options.acceptor = config.Read(AcceptorRows);
+  options.ports = PortsOf(config);
+  options.sentinel = config.Read(sentinel::SentinelRows);
+  options.channel = config.Read(request::DispatchRows).channel;
+  options.autoscaler = CompleteAutoscalerOptions(config.Read(AutoscalerRows));
+  options.metrics = config.Read(stats::MetricsRows);
+  options.tracing = config.Read(stats::TracingRows);
+  options.breaker = config.Read(request::BreakerRows);
+  options.debug_access = config.Read(connection::ClientRows).debug_access;
+
+  request::EngineOptions& engine = options.engine = config.Read(request::EngineRows);
+  engine.self = SelfOf(options.member, options.ports);
+  engine.boot_id = config.Read(FaultRows).boot_id;
+  engine.keyspace = config.Read(keyspace::SettingRows);
+  engine.node = config.Read(raft::NodeRows);
+  engine.node.core.id = options.audit.node_id = engine.self.id;
+  engine.node.feature_level = engine.self.feature_level;
+  raft::SetTicks(config.Read(raft::TimeoutRows), &engine.node.core);
+  return options;
+}
+
+Status SetUpCluster(const Config& config, ServerOptions* options) {
+  const membership::MemberOptions& member = options->member;
+  const acl::UserOptions users = config.Read(acl::UserRows);
+  raft::Member self = options->engine.self;
+  options->peers = membership::MakePeers(member, self);
+  options->peers.sets_users = !users.password.empty() || users.lists_users();
+  KIWI_ASSIGN_OR_RETURN(self.id, membership::ReadOwnId(options->engine.dir, self.id));
+  options->engine.node.core.id = options->audit.node_id = self.id;
+  options->client_address = membership::ClientAddressOf(self);
+  options->cluster_enabled = options->engine.cluster_enabled = member.cluster_enabled;
+  if (member.port == 0) return {};
+  if (member.secrets.empty() && options->peers.sets_users) {
+    KIWI_LOG(kWarn,
+             "clients need a password, but without raft.secret any process that reaches raft.port "
+             "can join the cluster and copy its data");
+  }
+  Result<membership::ClusterOptions> cluster = membership::MakeClusterOptions(member, self);
+  KIWI_RETURN_IF_ERROR(cluster.status().WithContext(config.Where("raft.size-file")));
+  options->cluster = *std::move(cluster);
+  return {};
+}
+
+Result<ServerOptions> CheckedServerOptions(const Config& config) {
+  ServerOptions options = MakeServerOptions(config);
+  KIWI_ASSIGN_OR_RETURN(options.acceptor.listener.bind, ListenAddresses(config));
+  KIWI_RETURN_IF_ERROR(Service::Check(config));
+  KIWI_RETURN_IF_ERROR(stats::CheckMetrics(options.metrics));
+  KIWI_RETURN_IF_ERROR(metrics::CheckTracing(options.tracing));
+  KIWI_RETURN_IF_ERROR(SetUpCluster(config, &options));
+  KIWI_ASSIGN_OR_RETURN(options.users, acl::ReadConfiguredUsers(config));
+  Result<std::string> renames =
+      commands::Renames::Encode(config.Read(connection::ClientRows).renames);
+  KIWI_RETURN_IF_ERROR(renames.status().WithContext(config.Where("rename-command")));
+  options.renames = *std::move(renames);
+  return options;
+}
+
+Status CheckWriteAccess(const Config& config) {
+  for (const std::string_view option : {"dir", "raft.log-dir", "logfile", "log.audit-file"}) {
+    const std::string path = config.GetText(option);
+    if (path.empty()) continue;
+    if (const int error = WriteAccessError(option.ends_with("dir") ? path + "/" : path);
+        error != 0) {
+      return {StatusCode::kConfig,
+              config.Where(option) + ": cannot be written to: " + std::strerror(error)};
+    }
+  }
+  // A start creates the other folders, but not this one.
+  const std::string socket = config.GetText("unixsocket");
+  if (!socket.empty() && !storage::IsDirectory(storage::ParentPath(socket)))
+    return {StatusCode::kConfig, config.Where("unixsocket") + ": its folder does not exist"};
+  return {};
+}
+
+Status CheckFolders(const Config& config) {
+  for (const std::string_view option : {"dir", "raft.log-dir"}) {
+    const std::string folder = config.GetText(option);
+    if (folder.empty()) continue;
+    // The server may start on a full disk, to serve reads.
+    if (const Status s = storage::CheckWritable(folder);
+        !s.ok() && s.code() != StatusCode::kNoSpace) {
+      return {StatusCode::kConfig, config.Where(option) + ": " + std::string(s.message()) +
+                                       "; allowed: a folder that this user may create or write to"};
+    }
+    // Clients choose the names of backups.
+    if (storage::IsSameFile(folder, BackupFolder(config))) {
+      return {StatusCode::kConfig,
+              config.Where("storage.backup-dir") +
+                  ": the server keeps its own files there; allowed: a folder for backups only"};
+    }
+  }
+  const std::string audit = config.GetText("log.audit-file");
+  if (!audit.empty() && storage::IsSameFile(storage::ParentPath(audit), BackupFolder(config))) {
+    return {StatusCode::kConfig, config.Where("log.audit-file") +
+                                     ": clients choose the names of files there; allowed: a file "
+                                     "outside storage.backup-dir"};
+  }
+  return {};
+}
+
+Status LoadKeys(const Config& config, ServerOptions* options) {
+  KIWI_ASSIGN_OR_RETURN(options->engine.keys,
+                        storage::Keyring::Load(config.Read(request::KeySourceRows)));
+  return {};
+}
+
+void KeepHostName(const raft::Membership& stored, ServerOptions* options) {
+  if (options->cluster && options->member.announce_host.empty())
+    membership::KeepHostName(stored, &*options->cluster);
+}
+
+Status ConfigureTls(const Config& config, const ServerOptions& options) {
+  tls::StoreOptions store = config.Read(tls::StoreRows);
+  store.policy.between_nodes = store.policy.migrate || store.replication;
+  const bool for_nodes = store.policy.between_nodes || store.policy.nodes_may_differ;
+  const bool needed = for_nodes || store.port != 0 ||
+                      config.Read(sentinel::SentinelRows).tls_port != 0 ||
+                      config.Read(stats::MetricsRows).http.behind_gateway;
+  if (!needed) store.context = {};
+  if (for_nodes && options.cluster) store.context.node_host = options.cluster->self.raft_host;
+  return options.tls->Configure(store.context, store.policy);
+}
+
+void BindSettings(Config* config, Server* server) {
+  Components* const parts = &server->parts();
+  BindListeners(config, parts);
+  config->Follow(AcceptorRows, [parts](const auto& o) { parts->acceptor.SetOptions(o); });
+  config->Follow(ServiceRows, [server](const ServiceOptions& o) {
+    server->SetShutdownTimeout(o.shutdown_timeout_s * 1000);
+    SetLogLevels(o.log().levels);
+    SetLogFormat(o.log_format);
+  });
+  config->OnChange(AutoscalerRows, [parts](const auto& o) {
+    parts->autoscaler.SetOptions(CompleteAutoscalerOptions(o));
+  });
+  config->Follow(acl::UserRows, [parts](const auto& o) { parts->cluster_users.SetOptions(o); });
+  config->Follow(connection::ClientRows,
+                 [parts](const auto& o) { parts->client_settings.SetOptions(o); });
+  config->Follow(connection::PriorityRows, [parts](const auto& o) {
+    parts->client_settings.SetDefaultPriorities(o);
+    parts->users.Touch();  // Sessions cache the level of their user.
+  });
+  config->OnChange(membership::MemberRows,
+                   [parts](const auto& o) { parts->membership.SetOptions(o); });
+  config->Follow(memory::ClientEvictorRows,
+                 [parts](int64_t limit) { parts->client_evictor.SetLimit(limit); });
+  config->Follow(memory::DefragmenterRows,
+                 [parts](const auto& o) { parts->defragmenter.SetOptions(o); });
+  config->Follow(pubsub::TrackingRows, [parts](size_t keys) { parts->tracking.SetMaxKeys(keys); });
+  config->Follow(raft::NodeRows, [parts](const raft::NodeOptions& o) {
+    parts->engine->node().checkpoints().SetPolicy(o.checkpoints);
+    parts->engine->node().SetReadMode(o.read_mode);
+  });
+  config->Follow(replication::FeedRows, [parts](const replication::FeedOptions& o) {
+    parts->feed.SetBacklog(o.backlog_bytes, o.backlog_ttl_s);
+    parts->feed.SetPingPeriod(o.ping_period_s * 1000);
+  });
+  config->Follow(request::BreakerRows, [parts](const auto& o) {
+    parts->breaker.SetSettings(o, SystemClock().MonotonicNs());
+  });
+  config->Follow(request::DispatchRows, [parts](const auto& o) { ApplyDispatchOptions(o, parts); });
+  config->Follow(script::WatchRows, script::ScriptWatch::SetThresholdMs);
+  stats::FollowOptions(config, &parts->monitoring, &parts->stats, &parts->stages,
+                       parts->options.cluster_enabled);
+  parts->cluster_config.Bind(config);
+}
+
+}  // namespace kiwi::server
+
+namespace kiwi::config {
+
+// The order decides that of the sections, and of the options in each section.
+void AddFeatureOptions(TableBuilder* table) {
+  table->Add(server::AcceptorRows);
+  table->Add(tls::StoreRows);
+  table->Add(server::AutoscalerRows);
+  table->Add(request::DispatchRows);
+  table->Add(request::BreakerRows);
+  table->Add(membership::MemberRows);
+  table->Add(raft::NodeRows);
+  table->Add(raft::TimeoutRows);
+  table->Add(request::EngineRows);
+  table->Add(keyspace::SettingRows);
+  table->Add(request::KeySourceRows);
+  table->Add(backup::BackupRows);
+  table->Add(memory::DefragmenterRows);
+  table->Add(shard::ShardRows);
+  table->Add(server::ServiceRows);
+  stats::AddOptions(table);
+  table->Add(server::FaultRows);
+  table->Add(connection::ClientRows);
+  table->Add(connection::PriorityRows);
+  table->Add(acl::UserRows);
+  table->Add(acl::AuditRows);
+  table->Add(sentinel::SentinelRows);
+  table->Add(memory::ClientEvictorRows);
+  table->Add(replication::FeedRows);
+  table->Add(pubsub::TrackingRows);
+  table->Add(script::WatchRows);
+}
+
+std::optional<Conflict> FindFeatureConflict(std::span<const Value> values) {
+  const auto read = [values](auto rows_of) { return ReadValues(rows_of, values); };
+  const membership::MemberOptions member = read(membership::MemberRows);
+  for (const std::optional<Conflict>& conflict : {
+           raft::FindConflict(read(raft::TimeoutRows)),
+           membership::FindConflict(member),
+           server::FindPortConflict(read(server::AcceptorRows).listener, read(tls::StoreRows).port,
+                                    member),
+           server::FindTlsConflict(values),
+           connection::FindConflict(read(connection::PriorityRows)),
+           server::FindConflict(read(server::ServiceRows)),
+           acl::FindConflict(read(acl::UserRows)),
+           server::FindConflict(read(server::FaultRows)),
+       }) {
+    if (conflict) return conflict;
+  }
+  return std::nullopt;
+}
+
+}  // namespace kiwi::config

@@ -1,0 +1,21 @@
+// The options of the statistics, the metrics endpoint and tracing.
+#pragma once
+
+#include "config/config.h"
+#include "metrics/otlp_exporter.h"
+#include "request/stats.h"
+#include "stats/services.h"
+
+namespace kiwi::stats {
+
+config::Rows MetricsRows(MetricsOptions& o);
+config::Rows TracingRows(metrics::TracingOptions& o);
+
+// Adds all rows of this folder.
+void AddOptions(config::TableBuilder* table);
+// Applies the options now and after each change. Slots are counted only with `cluster_enabled`. Call it before threads
+// start.
+void FollowOptions(config::Config* config, Services* services, request::Stats* counters,
+                   request::StageStats* stages, bool cluster_enabled);
+
+}  // namespace kiwi::stats
