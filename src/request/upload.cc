@@ -35,7 +35,7 @@ void DropUpload(Context& ctx) { ctx.reply.Integer(ctx.keyspace.uploads().Drop(ct
 // The parsed arguments of _with-uploads.
 struct UploadedCall {
   size_t uploads = 0;
-  Args args;  // Of the inner command.
+  Args args;  // The inner command's arguments.
   const Command* command = nullptr;
 
   static constexpr size_t kFirst = 2;

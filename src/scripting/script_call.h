@@ -86,7 +86,7 @@ std::string WithLoggedUser(std::string_view logged_name, const acl::AclUser& use
 // the call will not run. Only apply may call this.
 bool NamesMissingScript(std::string_view logged_name, keyspace::ScriptStore& scripts);
 
-// Returns the text, the SHA-1 or the function's name in a result of LoggedScriptName. It is empty if that is malformed.
+// Returns the text, SHA-1 or function name in a result of LoggedScriptName, or "" if that result is malformed.
 std::string_view LoggedProgram(std::string_view logged_name);
 // Returns the SHA-1 or the function's name, however the call has named its program.
 std::string LoggedProgramName(std::string_view logged_name);

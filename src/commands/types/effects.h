@@ -85,7 +85,7 @@ void AsNoted(const AppliedCommand& done, EffectWriter& out);
 // values.
 void State(const AppliedCommand& done, EffectWriter& out);
 void Delete(const AppliedCommand& done, EffectWriter& out);
-void Expiry(const AppliedCommand& done, EffectWriter& out);  // Of the key args[1].
+void Expiry(const AppliedCommand& done, EffectWriter& out);  // The key is args[1].
 // Sends SET or DEL for each changed key, which holds a string or nothing.
 void Strings(const AppliedCommand& done, EffectWriter& out);
 // Sends all function libraries.

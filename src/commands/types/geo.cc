@@ -194,7 +194,7 @@ class DistanceFrom {
   Trigonometry trigonometry_;
   double longitude_;  // In radians.
   double latitude_;
-  double cosine_;  // Of the latitude.
+  double cosine_;  // The cosine of the latitude.
 };
 
 // A circle, a box aligned with the meridians, or a polygon.

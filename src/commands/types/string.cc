@@ -97,7 +97,7 @@ struct ValueOptions {
   bool get = false;
   ExpiryOption expiry;  // Its keyword is PERSIST for GETEX, and otherwise KEEPTTL.
   std::optional<Comparison> comparison;
-  std::string_view operand;  // Of the comparison.
+  std::string_view operand;  // What the value is compared with.
 };
 
 // Goes on after an error, because ACL must see GET even in a malformed call.

@@ -23,7 +23,7 @@ namespace kiwi::keyspace {
 
 class StreamProducers {
  public:
-  static constexpr size_t kNameBytesMax = 1024;  // Of a producer. Every operation compares names.
+  static constexpr size_t kNameBytesMax = 1024;  // Every operation compares producers' names.
 
   // The defaults and the ranges are those of Redis.
   struct Limits {
@@ -95,7 +95,7 @@ class StreamProducers {
   SortedChunks<Cow<Producer>, ProducerName> producers_;  // Each has at least one record.
   SortedChunks<Record, ByAge> oldest_;  // Each producer's name, with the id of its oldest record.
   size_t records_ = 0;
-  size_t bytes_ = 0;  // Of the producers and their records.
+  size_t bytes_ = 0;  // Counts the producers and their records.
 };
 
 }  // namespace kiwi::keyspace

@@ -220,6 +220,8 @@ class Calls:
         elif size.unit == "elements" and self.command.name.endswith("scan"):
             args += [b"COUNT", b"%d" % (20 * size.amount)]  # Only a whole walk can be compared.
         if blocking and b"STREAMS" in args:
+            if b"CLAIM" in args:  # The reference lacks it, and a plain call would wait for ever.
+                del args[args.index(b"CLAIM"):args.index(b"CLAIM") + 2]
             at = args.index(b"STREAMS")  # Only one stream gets entries.
             args[at:] = [b"BLOCK", b"0", b"STREAMS", args[at + 1], args[(at + 1 + len(args)) // 2]]
         return [b"0" if blocking and arg == b"0.001" else arg for arg in args]
