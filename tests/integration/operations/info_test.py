@@ -15,7 +15,6 @@ UNEXERCISED = {
     r"active_defrag_(running|hits)": "a fragmented heap",
     r"lazyfree_pending_objects": "a report in the moment of freeing",
     r"loading": "a node that has not joined",
-    r"rdb_last_bgsave_time_sec": "a checkpoint that ends after a second or more",
     r"sync_partial_ok": "a replica that resumes",
     r"acl_access_denied_(tls_cert|db)": "certificates, and rules for databases",
     r"evicted_clients|client_(query|output)_buffer_limit_disconnections": "clients beyond their limits",
@@ -41,14 +40,17 @@ def exercise(server, client, await_field):
     client.pipeline([
         ("SET", "a", 1), ("GET", "a"), ("GET", "none"), ("NOSUCH",), ("AUTH", "nobody", "x"), ("EVAL", "return 1", 0),
         ("FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() return 1 end)"),
-        ("SADD", "large", *(f"member{i}" for i in range(10_000))), ("UNLINK", "large"), ("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM"),
-        ("HSET", "h", "f", 1), ("HPEXPIRE", "h", 1, "FIELDS", 1, "f"), ("ACL", "SETUSER", "u", "on", ">p", "+get", "+publish")])
+        ("SADD", "large", *(f"member{i}" for i in range(10_000))), ("UNLINK", "large"),
+        ("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM"),
+        ("HSET", "h", "f", 1), ("HPEXPIRE", "h", 1, "FIELDS", 1, "f"),
+        ("ACL", "SETUSER", "u", "on", ">p", "+get", "+publish")])
     others = [connect(("AUTH", "u", "p"), ("PING",), ("GET", "a"), ("PUBLISH", "c", "m")), connect(("WATCH", "a")),
-              connect(("CLIENT", "TRACKING", "ON"), ("GET", "a")), connect(("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "p")),
+              connect(("CLIENT", "TRACKING", "ON"), ("GET", "a")),
+              connect(("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "p")),
               connect(("SUBSCRIBE", "c"), ("PSUBSCRIBE", "p"), ("SSUBSCRIBE", "s")), connect(), connect()]
     others[-1].send(encode("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">"))
     others[-2].send(encode("PSYNC", "0" * 40, 1))
-    for name in ("total_blocking_keys_on_nokey", "mem_clients_slaves", "expired_fields", "lazyfreed_objects", "rdb_saves"):
+    for name in ("total_blocking_keys_on_nokey", "mem_clients_slaves", "expired_fields", "lazyfreed_objects"):
         await_field(name)
 
     client.pipeline([("DEBUG", "SET-ACTIVE-EXPIRE", 0), *(("SET", f"e{i}", "x", "PX", 1) for i in range(20_000))])
@@ -64,13 +66,13 @@ def exercise(server, client, await_field):
 
     client.pipeline([("SET", f"v{i}", i.to_bytes(2, "big") * 5000) for i in range(1000)])
     ok(client.command("SAVE"))
-    await_field("checkpoint_last_ms")
     client.pipeline([("SET", f"v{i}", i.to_bytes(2, "little") * 5000) for i in range(1000)])
     client.pipeline([("CONFIG", "SET", "storage.checkpoint-bytes-per-second", "1mb"), ("BGSAVE",)])
     await_field("rdb_current_bgsave_time_sec")
     client.pipeline([("CONFIG", "SET", "storage.checkpoint-bytes-per-second", 0),
                      ("CONFIG", "SET", "maxmemory-policy", "allkeys-random", "maxmemory", "1mb"), ("SET", "a", 2)])
-    await_field("evicted_keys")
+    for name in ("evicted_keys", "rdb_last_bgsave_time_sec", "instantaneous_ops_per_sec", "instantaneous_output_kbps"):
+        await_field(name)
     for other in others:
         other.close()
 
@@ -90,8 +92,9 @@ def test_every_field_has_a_source():
         return name in filled
 
     exercise(server, client, lambda name: wait_until(f"a value of {name}", lambda: shows(name)))
-    assert {name for name in printed - filled - declared_constants()
-            if not re.fullmatch("|".join(UNEXERCISED), name)} == set()
+    unfilled = sorted(name for name in printed - filled - declared_constants()
+                      if not re.fullmatch("|".join(UNEXERCISED), name))
+    assert not unfilled, " ".join(unfilled)
 
 
 def test_aof_is_enabled_if_the_log_is_on_disk():
