@@ -23,7 +23,7 @@ constexpr std::array<std::string_view, 18> kSectionTitles = {
     "Server",      "TLS",      "Clients", "Memory",       "Persistence", "Stats",
     "Replication", "CPU",      "Modules", "Commandstats", "Errorstats",  "Latencystats",
     "Cluster",     "Keyspace", "Runtime", "Raft",         "History",     "Sentinel"};
-static_assert(kSectionTitles.size() == std::popcount(kInfoSections));
+static_assert(kInfoSections == (1u << kSectionTitles.size()) - 1);
 
 size_t BitOf(Sections section) { return static_cast<size_t>(std::countr_zero(section)); }
 

@@ -7,6 +7,7 @@
 
 #include "base/log.h"
 #include "base/thread.h"
+#include "raft/transport/transport.h"
 
 namespace kiwi::raft {
 

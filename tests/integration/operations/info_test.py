@@ -8,7 +8,7 @@ from testing.server import Server
 from testing.wait import wait_until
 
 DEBUG = {"enable-debug-command": "yes"}
-SECTIONS_OF_REDIS = ["clients", "memory", "persistence", "stats", "cpu"]
+SECTIONS_OF_REDIS = ["clients", "memory", "persistence", "stats", "replication", "cpu"]
 
 # The fields that exercise() leaves at zero, and what they would need.
 UNEXERCISED = {
@@ -50,7 +50,8 @@ def exercise(server, client, await_field):
               connect(("SUBSCRIBE", "c"), ("PSUBSCRIBE", "p"), ("SSUBSCRIBE", "s")), connect(), connect()]
     others[-1].send(encode("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">"))
     others[-2].send(encode("PSYNC", "0" * 40, 1))
-    for name in ("total_blocking_keys_on_nokey", "mem_clients_slaves", "expired_fields", "lazyfreed_objects"):
+    for name in ("total_blocking_keys_on_nokey", "repl_backlog_active", "mem_clients_slaves",
+                 "expired_fields", "lazyfreed_objects"):
         await_field(name)
 
     client.pipeline([("DEBUG", "SET-ACTIVE-EXPIRE", 0), *(("SET", f"e{i}", "x", "PX", 1) for i in range(20_000))])
