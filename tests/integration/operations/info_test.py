@@ -47,7 +47,8 @@ def exercise(server, client, await_field):
     others = [connect(("AUTH", "u", "p"), ("PING",), ("GET", "a"), ("PUBLISH", "c", "m")), connect(("WATCH", "a")),
               connect(("CLIENT", "TRACKING", "ON"), ("GET", "a")),
               connect(("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "p")),
-              connect(("SUBSCRIBE", "c"), ("PSUBSCRIBE", "p"), ("SSUBSCRIBE", "s")), connect(), connect()]
+              connect(("SUBSCRIBE", "c"), ("PSUBSCRIBE", "p"), ("SSUBSCRIBE", "s")),
+              connect(("REPLCONF", "version", "9.0.0")), connect()]
     others[-1].send(encode("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">"))
     others[-2].send(encode("PSYNC", "0" * 40, 1))
     for name in ("total_blocking_keys_on_nokey", "repl_backlog_active", "mem_clients_slaves",
