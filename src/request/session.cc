@@ -225,6 +225,7 @@ bool Session::ParseInput() {
     }
   }
   connection::ClientRecord::Count(record_->input_bytes, used);
+  services_.stats->Local().Add(Counter::kInputBytes, used);
   if (used > 0 || !requests.empty()) requests.TakeInput(*connection_, used);
   if (parse_failed_) {
     protocol_error_ = parser_.error();
