@@ -202,7 +202,7 @@ class LmdbCursor {
   bool valid_ = false;
 };
 
-class LmdbEngine final : public Engine {
+class LmdbEngine final : public DiskEngine {
  public:
   explicit LmdbEngine(std::atomic<int>* views) { db_.views = views; }
   ~LmdbEngine() override { mdb_env_close(db_.env); }
@@ -325,10 +325,11 @@ class LmdbEngine final : public Engine {
   Database db_;
 };
 
-Result<std::unique_ptr<Engine>> OpenEngine(const BackendOptions& options, std::atomic<int>* views) {
+Result<std::unique_ptr<DiskEngine>> OpenEngine(const BackendOptions& options,
+                                               std::atomic<int>* views) {
   auto engine = std::make_unique<LmdbEngine>(views);
   KIWI_RETURN_IF_ERROR(engine->Open(options.path).WithContext("cannot open " + options.path));
-  return std::unique_ptr<Engine>(std::move(engine));
+  return std::unique_ptr<DiskEngine>(std::move(engine));
 }
 
 std::unique_ptr<WriteBatch> NewBatch() { return std::make_unique<LmdbBatch>(); }

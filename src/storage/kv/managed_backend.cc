@@ -73,7 +73,7 @@ ManagedBackend::~ManagedBackend() {
 Status ManagedBackend::OpenEngine() {
   engine_.reset();
   overlay_.reset();
-  Result<std::unique_ptr<Engine>> opened = kind_.open(options_, &views_);
+  Result<std::unique_ptr<DiskEngine>> opened = kind_.open(options_, &views_);
   const Status writable = opened.status();
   if (writable.code() == StatusCode::kNoSpace) {
     const DiskFiles files(options_.path, options_.fault_fs);
@@ -95,7 +95,7 @@ Status ManagedBackend::OpenEngine() {
 Status ManagedBackend::Write(const WriteOptions& options, WriteBatch* batch) {
   ReaderLock lock(gate_);
   if (!failure_.ok()) return failure_.Get();
-  Engine& engine = *engine_;  // Thread-safety analysis cannot see the lock in the lambda.
+  DiskEngine& engine = *engine_;  // Thread-safety analysis cannot see the lock in the lambda.
   Status status = meter_.Measure(options.sync, batch->SizeBytes(),
                                  [&] { return engine.Write(options, batch); });
   // An invalid batch leaves the engine unchanged.
@@ -106,7 +106,7 @@ Status ManagedBackend::Write(const WriteOptions& options, WriteBatch* batch) {
 Status ManagedBackend::Sync() {
   ReaderLock lock(gate_);
   if (!failure_.ok()) return failure_.Get();
-  Engine& engine = *engine_;
+  DiskEngine& engine = *engine_;
   return failure_.Record(meter_.Measure(true, 0, [&engine] { return engine.Sync(); }));
 }
 

@@ -1,4 +1,4 @@
-// Turns an on-disk Engine into a Backend.
+// Turns a DiskEngine into a Backend.
 //
 // After the first failed write or sync, the backend writes nothing more. No engine can safely
 // continue after such an error: the operating system may have dropped the data of a failed sync and
@@ -43,9 +43,9 @@ class View {
 // The adapter of an on-disk engine; the methods are those of Backend. ManagedBackend adds the
 // directory lock, the failed state, Resume and write statistics, so an engine need not remember a
 // failure or recover while it is open.
-class Engine {
+class DiskEngine {
  public:
-  virtual ~Engine() = default;
+  virtual ~DiskEngine() = default;
   virtual Status Write(const WriteOptions& options, WriteBatch* batch) = 0;
   virtual Status Sync() = 0;
   virtual Status Flush() = 0;
@@ -64,7 +64,8 @@ struct EngineKind {
   std::string_view name;
   // Opens a directory that is locked, and refuses damaged data (kCorruption). `views` outlives the
   // engine.
-  Result<std::unique_ptr<Engine>> (*open)(const BackendOptions& options, std::atomic<int>* views);
+  Result<std::unique_ptr<DiskEngine>> (*open)(const BackendOptions& options,
+                                              std::atomic<int>* views);
   // Creates a batch that works with every instance, including those opened later.
   std::unique_ptr<WriteBatch> (*new_batch)();
 };
@@ -143,7 +144,7 @@ class ManagedBackend final : public Backend {
   // The files of an engine that was opened on a full disk.
   std::unique_ptr<FaultInjectionFs> overlay_ KIWI_GUARDED_BY(gate_);
   // Null after a failed attempt to reopen it.
-  std::unique_ptr<Engine> engine_ KIWI_GUARDED_BY(gate_);
+  std::unique_ptr<DiskEngine> engine_ KIWI_GUARDED_BY(gate_);
 };
 
 }  // namespace kiwi::storage

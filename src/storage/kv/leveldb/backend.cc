@@ -366,7 +366,7 @@ leveldb::ReadOptions NativeRead(const ReadOptions& options) {
   return native;
 }
 
-class LevelEngine final : public Engine {
+class LevelEngine final : public DiskEngine {
  public:
   LevelEngine(const BackendOptions& options, std::unique_ptr<Resources> resources,
               std::unique_ptr<leveldb::DB> db, std::atomic<int>* views)
@@ -531,7 +531,8 @@ void RemoveLeftoverTables(const BackendOptions& options, leveldb::Env* env) {
   for (const std::string& name : FindLeftoverTables(files)) (void)env->RemoveFile(files.Path(name));
 }
 
-Result<std::unique_ptr<Engine>> OpenEngine(const BackendOptions& options, std::atomic<int>* views) {
+Result<std::unique_ptr<DiskEngine>> OpenEngine(const BackendOptions& options,
+                                               std::atomic<int>* views) {
   KIWI_ASSIGN_OR_RETURN(const RecoveryCheck check,
                         CheckBeforeRecovery(options.path, options.fault_fs));
   KIWI_RETURN_IF_ERROR(CheckLogIsThere(options.path, check));
@@ -552,7 +553,7 @@ Result<std::unique_ptr<Engine>> OpenEngine(const BackendOptions& options, std::a
     if (SaysNoSpace(s.ToString())) RemoveLeftoverTables(options, resources->env.get());
     return resources->Explain(s).WithContext("cannot open " + options.path);
   }
-  return std::unique_ptr<Engine>(
+  return std::unique_ptr<DiskEngine>(
       std::make_unique<LevelEngine>(options, std::move(resources), std::move(db), views));
 }
 

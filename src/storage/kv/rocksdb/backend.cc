@@ -184,7 +184,7 @@ class RocksIterator final : public Iterator {
   std::unique_ptr<rocksdb::Iterator> it_;
 };
 
-class RocksEngine final : public Engine {
+class RocksEngine final : public DiskEngine {
  public:
   RocksEngine(std::unique_ptr<rocksdb::Env> env, std::shared_ptr<WalOrder> wals,
               std::unique_ptr<rocksdb::DB> db, std::atomic<int>* views)
@@ -298,7 +298,8 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
   return native;
 }
 
-Result<std::unique_ptr<Engine>> OpenEngine(const BackendOptions& options, std::atomic<int>* views) {
+Result<std::unique_ptr<DiskEngine>> OpenEngine(const BackendOptions& options,
+                                               std::atomic<int>* views) {
   KIWI_RETURN_IF_ERROR(CheckBeforeRecovery(options.path, options.fault_fs).status());
   const std::shared_ptr<rocksdb::FileSystem> files = options.fault_fs != nullptr
                                                          ? NewRocksFaultFiles(options.fault_fs)
@@ -317,7 +318,7 @@ Result<std::unique_ptr<Engine>> OpenEngine(const BackendOptions& options, std::a
         FindDamagedTable(native_options, DiskFiles(options.path, options.fault_fs));
     return table.empty() ? status : status.WithContext(table + " is damaged");
   }
-  return std::unique_ptr<Engine>(
+  return std::unique_ptr<DiskEngine>(
       std::make_unique<RocksEngine>(std::move(env), std::move(wals), std::move(db), views));
 }
 
