@@ -1,24 +1,17 @@
 #include "base/build.h"
 
 #include <elf.h>
+#include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <link.h>
 
+#include <algorithm>
 #include <cstring>
 
 namespace kiwi {
 namespace {
 
-constexpr size_t kDigitsShown = 16;
-
-std::string Hex(const unsigned char* bytes, size_t size) {
-  constexpr char kDigits[] = "0123456789abcdef";
-  std::string text;
-  for (size_t i = 0; i < size && text.size() < kDigitsShown; ++i) {
-    text += kDigits[bytes[i] >> 4];
-    text += kDigits[bytes[i] & 0xf];
-  }
-  return text;
-}
+constexpr size_t kIdBytesShown = 8;
 
 // An ELF note is a header, the owner's name and the content. The last two are padded to four bytes.
 std::string FindBuildId(const char* notes, size_t size) {
@@ -31,7 +24,9 @@ std::string FindBuildId(const char* notes, size_t size) {
     if (whole > size) return {};
     const std::string_view owner(notes + sizeof(note), note.n_namesz);
     if (note.n_type == NT_GNU_BUILD_ID && owner == std::string_view("GNU\0", 4)) {
-      return Hex(reinterpret_cast<const unsigned char*>(notes) + content, note.n_descsz);
+      const auto* const id = reinterpret_cast<const unsigned char*>(notes) + content;
+      const size_t shown = std::min<size_t>(note.n_descsz, kIdBytesShown);
+      return fmt::format("{:02x}", fmt::join(id, id + shown, ""));
     }
     notes += whole;
     size -= whole;

@@ -22,21 +22,9 @@ namespace {
 std::atomic<LogFormat> g_format{LogFormat::kText};
 
 spdlog::level::level_enum ToSpdlog(LogLevel level) {
-  switch (level) {
-    case LogLevel::kTrace:
-      return spdlog::level::trace;
-    case LogLevel::kDebug:
-      return spdlog::level::debug;
-    case LogLevel::kInfo:
-      return spdlog::level::info;
-    case LogLevel::kWarn:
-      return spdlog::level::warn;
-    case LogLevel::kError:
-      return spdlog::level::err;
-    case LogLevel::kOff:
-      return spdlog::level::off;
-  }
-  return spdlog::level::info;
+  namespace to = spdlog::level;
+  constexpr to::level_enum kLevels[] = {to::trace, to::debug, to::info, to::warn, to::err, to::off};
+  return kLevels[static_cast<int>(level) - static_cast<int>(LogLevel::kTrace)];
 }
 
 // Accepts both Redis's level names and the conventional ones.

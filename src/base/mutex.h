@@ -14,7 +14,6 @@
 #define KIWI_CAPABILITY(name) KIWI_TSA(capability(name))
 #define KIWI_SCOPED_CAPABILITY KIWI_TSA(scoped_lockable)
 #define KIWI_GUARDED_BY(mu) KIWI_TSA(guarded_by(mu))
-#define KIWI_PT_GUARDED_BY(mu) KIWI_TSA(pt_guarded_by(mu))
 #define KIWI_REQUIRES(...) KIWI_TSA(requires_capability(__VA_ARGS__))
 #define KIWI_REQUIRES_SHARED(...) KIWI_TSA(requires_shared_capability(__VA_ARGS__))
 #define KIWI_EXCLUDES(...) KIWI_TSA(locks_excluded(__VA_ARGS__))

@@ -15,12 +15,14 @@ namespace {
 
 constexpr size_t kMaxNumberText = 5 * 1024;  // Redis has the same limit.
 
-bool AllDigitsCanonical(std::string_view text) {
-  if (text.empty()) return false;
-  if (text[0] == '0') return text.size() == 1;
-  for (const char c : text) {
-    if (c < '0' || c > '9') return false;
-  }
+template <typename Int>
+bool ParseCanonicalInt(std::string_view text, Int* value) {
+  // from_chars would accept leading zeros and "-0".
+  if (text.starts_with("-0") || (text.starts_with('0') && text.size() > 1)) return false;
+  Int parsed = 0;
+  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), parsed);
+  if (error != std::errc() || end != text.data() + text.size()) return false;
+  *value = parsed;
   return true;
 }
 
@@ -60,25 +62,9 @@ char* FormatShortest(char* out, double value) {
 
 }  // namespace
 
-bool ParseUint64(std::string_view text, uint64_t* value) {
-  if (!AllDigitsCanonical(text)) return false;
-  uint64_t parsed = 0;
-  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), parsed);
-  if (error != std::errc() || end != text.data() + text.size()) return false;
-  *value = parsed;
-  return true;
-}
+bool ParseUint64(std::string_view text, uint64_t* value) { return ParseCanonicalInt(text, value); }
 
-bool ParseInt64(std::string_view text, int64_t* value) {
-  const bool negative = !text.empty() && text[0] == '-';
-  const std::string_view digits = negative ? text.substr(1) : text;
-  if (!AllDigitsCanonical(digits) || (negative && digits[0] == '0')) return false;
-  int64_t parsed = 0;
-  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), parsed);
-  if (error != std::errc() || end != text.data() + text.size()) return false;
-  *value = parsed;
-  return true;
-}
+bool ParseInt64(std::string_view text, int64_t* value) { return ParseCanonicalInt(text, value); }
 
 bool ParseLenientUint64(std::string_view text, uint64_t* value) {
   if (ParseUint64(text, value)) return true;

@@ -41,10 +41,6 @@ Value Convert(const redisReply& reply) {
   return value;
 }
 
-void AppendRequest(const std::vector<std::string>& args, std::string* out) {
-  AppendCommand({args.begin(), args.end()}, out);
-}
-
 // A server that does not know AUTH quotes its arguments in the error, shortened and without line breaks.
 bool EchoesArgument(const Value& reply, std::string_view argument) {
   const size_t size = std::min<size_t>(argument.find_first_of(std::string_view("\r\n\0", 3)), 16);
@@ -142,13 +138,14 @@ void Client::SetTimeout(int64_t timeout_ms) {
 }
 
 Result<Value> Client::Command(const std::vector<std::string>& args) {
-  AppendRequest(args, &unsent_);
+  AppendCommand({args.begin(), args.end()}, &unsent_);
   KIWI_ASSIGN_OR_RETURN(std::vector<Value> replies, Exchange(1));
   return std::move(replies.front());
 }
 
 Result<std::vector<Value>> Client::Commands(const std::vector<std::vector<std::string>>& commands) {
-  for (const std::vector<std::string>& args : commands) AppendRequest(args, &unsent_);
+  for (const std::vector<std::string>& args : commands)
+    AppendCommand({args.begin(), args.end()}, &unsent_);
   return Exchange(commands.size());
 }
 

@@ -99,10 +99,7 @@ namespace {
 
 Result<std::string> ReadPiece(const storage::FileReader& file, uint64_t offset) {
   if (offset >= file.size()) return std::string();
-  std::string piece(identity::kStagedPieceBytes, '\0');
-  KIWI_ASSIGN_OR_RETURN(const size_t size, file.Read(offset, piece.size(), piece.data()));
-  piece.resize(size);
-  return piece;
+  return file.ReadUpTo(offset, identity::kStagedPieceBytes);
 }
 
 }  // namespace

@@ -45,10 +45,8 @@ class BackupReader final : public Reader {
   uint64_t estimated_bytes() const override { return stored().size(); }
   Result<std::string> Read(uint64_t position) override {
     if (position >= stored().size()) return std::string();
-    std::string chunk(chunk_bytes(), '\0');
-    KIWI_ASSIGN_OR_RETURN(const size_t size, stored().Read(position, chunk.size(), chunk.data()));
-    if (size == 0) return Status(StatusCode::kCorruption, "the checkpoint is cut short");
-    chunk.resize(size);
+    KIWI_ASSIGN_OR_RETURN(std::string chunk, stored().ReadUpTo(position, chunk_bytes()));
+    if (chunk.empty()) return Status(StatusCode::kCorruption, "the checkpoint is cut short");
     return chunk;
   }
 };

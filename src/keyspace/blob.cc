@@ -51,15 +51,11 @@ void Blob::Resize(size_t size, bool exact) {
   memo_.store(kNoMemo, std::memory_order_relaxed);
   const size_t kept = std::min(size, size_);
   WillChange(kept, size_ - kept);  // the truncated part
-  if (size > capacity_) {
+  if (size > capacity_ || (exact && AllocationSize(size) < capacity_)) {
     // Double up to a megabyte. Beyond that, add a megabyte and an eighth.
     size_t wanted = size;
     if (!exact) wanted += std::min(size, (size_t{1} << 20) + size / 8);
     capacity_ = AllocationSize(wanted);
-    data_ = static_cast<char*>(std::realloc(data_, capacity_));
-    KIWI_CHECK(data_ != nullptr, "out of memory");
-  } else if (exact && AllocationSize(size) < capacity_) {
-    capacity_ = AllocationSize(size);
     data_ = static_cast<char*>(std::realloc(data_, capacity_));
     KIWI_CHECK(data_ != nullptr, "out of memory");
   }

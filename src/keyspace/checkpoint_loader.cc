@@ -59,7 +59,7 @@ std::string UnloadableKey::ToString() const {
 
 Status CheckpointLoader::Load(int threads) {
   if (dropped_ != nullptr) threads = 1;
-  KIWI_RETURN_IF_ERROR(Adopt());
+  Adopt();
   KIWI_ASSIGN_OR_RETURN(const std::vector<CheckpointFile::Run> runs, file_.Runs());
   std::vector<const CheckpointFile::Run*> pages;
   std::vector<const CheckpointFile::Run*> values;
@@ -88,7 +88,7 @@ Status CheckpointLoader::LoadOther(const CheckpointFile::Run& run) {
 }
 
 // Applies the checkpoint's seed, settings and other metadata.
-Status CheckpointLoader::Adopt() {
+void CheckpointLoader::Adopt() {
   const StoredMeta& meta = file_.meta();
   impl_.StoreHashSeed(meta.options.hash_seed);
   impl_.StoreSettings(meta.options);
@@ -98,7 +98,6 @@ Status CheckpointLoader::Adopt() {
     impl_.floors[i] = {.flushed = meta.databases[i].flushed_floor,
                        .swapped = meta.databases[i].swapped_floor};
   }
-  return {};
 }
 
 void CheckpointLoader::EmptyDatabases() {
@@ -108,7 +107,7 @@ void CheckpointLoader::EmptyDatabases() {
 }
 
 Status CheckpointLoader::LoadInParts(FunctionRef<Status()> visit) {
-  KIWI_RETURN_IF_ERROR(Adopt());
+  Adopt();
   KIWI_ASSIGN_OR_RETURN(const std::vector<CheckpointFile::Run> runs, file_.Runs());
   for (const CheckpointFile::Run& run : runs) {
     if (!HoldsKeys(run)) KIWI_RETURN_IF_ERROR(LoadOther(run));

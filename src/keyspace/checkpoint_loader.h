@@ -42,7 +42,7 @@ class CheckpointLoader {
   Status LoadInParts(FunctionRef<Status()> visit);
 
  private:
-  Status Adopt();
+  void Adopt();
   void EmptyDatabases();
   // Loads a run that holds no keys.
   Status LoadOther(const CheckpointFile::Run& run);

@@ -36,9 +36,6 @@ int64_t AccessContext::ToUnixMs(int64_t at_ms) const {
   return overflow ? std::numeric_limits<int64_t>::max() : unix_ms;
 }
 
-int Db::index() const { return index_; }
-const AccessContext& Db::access() const { return access_; }
-
 int64_t Db::display_ms() const {
   return access_.due == nullptr ? access_.now_ms : std::max(access_.now_ms, access_.due->now_ms());
 }
@@ -52,7 +49,7 @@ const Object* Db::FindStored(std::string_view key) const {
   return stripe->table(slot).Find(stripe->Hash(key), key);
 }
 
-const Object* Db::Live(std::string_view key) const {
+const Object* Db::FindNoTouch(std::string_view key) const {
   const Object* object = FindStored(key);
   return object == nullptr || !IsLive(*object) ? nullptr : object;
 }
@@ -69,7 +66,7 @@ const Object* Db::Find(std::string_view key) const {
 }
 
 const Object* Db::Look(std::string_view key) const {
-  const Object* const object = Live(key);
+  const Object* const object = FindNoTouch(key);
   if (object == nullptr) {
     if (access_.lookups != nullptr) ++access_.lookups->misses;
     if (access_.missed != nullptr) access_.missed->push_back({index_, std::string(key)});
@@ -90,10 +87,8 @@ void Db::NoteAccess(const Object& object) const {
   object.NoteAccess(object.access().Counted(now_s, options.frequency_scale(), random));
 }
 
-const Object* Db::FindNoTouch(std::string_view key) const { return Live(key); }
-
 void Db::NoteExpired(std::string_view key) const {
-  if (const Object* const object = Live(key); object != nullptr) NoteAllFields(*object);
+  if (const Object* const object = FindNoTouch(key); object != nullptr) NoteAllFields(*object);
 }
 
 void Db::NoteField(const Object& hash, int64_t expire_at_ms) const {

@@ -9,7 +9,6 @@
 #include "keyspace/blob.h"
 #include "keyspace/declared_keys.h"
 #include "keyspace/key_cursor.h"
-#include "keyspace/memory.h"
 
 namespace kiwi::keyspace {
 namespace {

@@ -244,8 +244,8 @@ class Db {
   Db(Keyspace& keyspace, int index, const AccessContext& access);
 
   Keyspace& keyspace() const { return keyspace_; }
-  int index() const;
-  const AccessContext& access() const;
+  int index() const { return index_; }
+  const AccessContext& access() const { return access_; }
   // Returns the time for display only (TTL, OBJECT IDLETIME). For a read, it keeps advancing
   // between entries, unlike access().now_ms.
   int64_t display_ms() const;
@@ -315,7 +315,6 @@ class Db {
   friend class Keyspace;
   const Object* FindStored(std::string_view key) const;
   void NoteAccess(const Object& object) const;
-  const Object* Live(std::string_view key) const;
   bool IsLive(const Object& object) const { return !object.may_expire() || IsLiveExpiring(object); }
   bool IsLiveExpiring(const Object& object) const;
   void NoteContents(const Db& contents, uint64_t* floor);

@@ -38,7 +38,7 @@ Object::Object(const Shape& shape, size_t key_size, size_t value_size)
       key_size_(static_cast<uint16_t>(key_size)),
       value_size_(static_cast<uint32_t>(value_size)),
       access_(shape.access.bits()) {
-  if (has_expiry()) OverwriteExpiry(shape.expire_at_ms);
+  if (has_expiry()) std::memcpy(data(), &shape.expire_at_ms, sizeof(shape.expire_at_ms));
   if ((flags_ & kLongKeyFlag) != 0) {
     const auto size = static_cast<uint32_t>(key_size);
     std::memcpy(data() + KeyOffset() - sizeof(size), &size, sizeof(size));

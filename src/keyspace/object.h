@@ -89,7 +89,6 @@ class Object {
   // Changes the shape and value size in place. Returns false, and changes nothing, if the size
   // class would change or the key would move.
   bool ReuseAs(const Shape& shape, size_t value_size);
-  void OverwriteExpiry(int64_t at_ms) { std::memcpy(data(), &at_ms, sizeof(at_ms)); }
 
   Shape shape() const {
     return {type(), encoding(), raw(), has_body(), has_expiring_fields(), expire_at_ms(), access()};

@@ -10,7 +10,6 @@
 #include <cstring>
 #include <utility>
 
-#include "base/check.h"
 #include "base/clock.h"
 #include "net/loop_impl.h"
 

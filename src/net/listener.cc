@@ -16,7 +16,6 @@
 #include <utility>
 #include <vector>
 
-#include "base/check.h"
 #include "base/log.h"
 #include "base/mutex.h"
 #include "net/loop_impl.h"

@@ -171,7 +171,6 @@ class ChunkDirectory {
   // Resizes an unshared group. New slots are undefined.
   Group& Resize(size_t index, size_t slots);
   void AddGroup(size_t index);
-  void DropGroup(size_t index) { groups_.Erase(index); }
   // Moves the slots from `slot` on to the front of the next group.
   void MoveToNext(size_t index, size_t slot);
   // Merges a group with the next one if both are small. Returns true if it did.
@@ -335,7 +334,7 @@ bool ChunkDirectory<Chunk>::Join(size_t index) {
   if (groups_[index].group->size + groups_[index + 1].group->size > Group::kMax / 2) return false;
   MoveToNext(index, 0);
   std::free(groups_[index].group);
-  DropGroup(index);
+  groups_.Erase(index);
   return true;
 }
 
@@ -404,7 +403,7 @@ auto ChunkDirectory<Chunk>::Erase(const Place& at) -> Place {
   Unref(gone.chunk);
   if (Resize(place.group, group.size - 1).size == 0) {
     std::free(groups_[place.group].group);
-    DropGroup(place.group);
+    groups_.Erase(place.group);
     return place;
   }
   const size_t before = place.group == 0 ? 0 : groups_[place.group - 1].group->size;

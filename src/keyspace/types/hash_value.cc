@@ -27,30 +27,24 @@ PackedHash PackedOf(const Object& object) {
   return PackedHash(object.value());
 }
 
-size_t SizeOf(const Object& object) {
-  const HashTable* table = TableOf(object);
-  return table != nullptr ? table->size() : PackedOf(object).size();
-}
-
-std::optional<std::string_view> GetFrom(const Object& object, std::string_view field) {
-  if (const HashTable* table = TableOf(object); table != nullptr) {
-    const size_t i = table->Find(field);
-    if (i == HashTable::kNotFound) return std::nullopt;
-    return table->At(i).value;
-  }
-  const auto place = PackedOf(object).Find(field);
-  if (!place.has_value()) return std::nullopt;
-  return place->value;
-}
-
 }  // namespace
 
 HashReader::HashReader(const Object& object) : object_(object) {}
 
-size_t HashReader::size() const { return SizeOf(object_); }
+size_t HashReader::size() const {
+  const HashTable* table = TableOf(object_);
+  return table != nullptr ? table->size() : PackedOf(object_).size();
+}
 
 std::optional<std::string_view> HashReader::Get(std::string_view field) const {
-  return GetFrom(object_, field);
+  if (const HashTable* table = TableOf(object_); table != nullptr) {
+    const size_t i = table->Find(field);
+    if (i == HashTable::kNotFound) return std::nullopt;
+    return table->At(i).value;
+  }
+  const auto place = PackedOf(object_).Find(field);
+  if (!place.has_value()) return std::nullopt;
+  return place->value;
 }
 
 HashField HashReader::At(size_t i) const {
@@ -103,12 +97,14 @@ HashWriter::~HashWriter() {
   edit_.ReportExpired(expired_);
 }
 
-size_t HashWriter::size() const { return edit_.object() == nullptr ? 0 : SizeOf(*edit_.object()); }
+size_t HashWriter::size() const {
+  return edit_.object() == nullptr ? 0 : HashReader(*edit_.object()).size();
+}
 
 std::optional<std::string_view> HashWriter::Get(std::string_view field) const {
   if (edit_.object() == nullptr) return std::nullopt;
   const HashTable* const table = TableOf(*edit_.object());
-  if (table == nullptr) return GetFrom(*edit_.object(), field);
+  if (table == nullptr) return HashReader(*edit_.object()).Get(field);
   const size_t i = FindLive(*table, field);
   if (i == HashTable::kNotFound) return std::nullopt;
   return table->At(i).value;

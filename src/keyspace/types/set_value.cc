@@ -1,7 +1,6 @@
 #include "keyspace/types/set_value.h"
 
 #include <algorithm>
-#include <charconv>
 #include <cstring>
 
 #include "base/check.h"
@@ -116,9 +115,7 @@ std::string SortedInts::Of(int64_t value) {
 SetReader::SetReader(const Object& object) : fields_(object), ints_(IntsOf(object)) {}
 
 std::string_view SetReader::Digits(int64_t value) const {
-  char* const begin = scratch_.digits;
-  const auto [end, error] = std::to_chars(begin, begin + sizeof(scratch_.digits), value);
-  return {begin, static_cast<size_t>(end - begin)};
+  return {scratch_.digits, FormatInt64(scratch_.digits, value)};
 }
 
 size_t SetReader::size() const { return ints_ ? ints_->size() : fields_.size(); }

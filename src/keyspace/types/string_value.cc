@@ -1,10 +1,10 @@
 #include "keyspace/types/string_value.h"
 
 #include <algorithm>
-#include <charconv>
 #include <cstring>
 #include <string>
 
+#include "base/numbers.h"
 #include "base/thresholds.h"
 #include "keyspace/blob.h"
 #include "keyspace/edit.h"
@@ -13,17 +13,11 @@
 namespace kiwi::keyspace {
 namespace {
 
-constexpr size_t kIntDigitsMax = 20;
 constexpr size_t kEmbstrMax = 44;  // Redis's bound between embstr and raw
 
 std::optional<int64_t> ParseCanonical(std::string_view s) {
-  if (s.empty() || s.size() > kIntDigitsMax) return std::nullopt;
-  const std::string_view digits = s[0] == '-' ? s.substr(1) : s;
-  if (digits.empty() || digits[0] < '0' || digits[0] > '9') return std::nullopt;
-  if (digits[0] == '0' && s.size() > 1) return std::nullopt;  // leading zeros, and -0
   int64_t value = 0;
-  const auto [end, error] = std::from_chars(s.data(), s.data() + s.size(), value);
-  if (error != std::errc() || end != s.data() + s.size()) return std::nullopt;
+  if (s.size() > kMaxInt64Chars || !ParseInt64(s, &value)) return std::nullopt;
   return value;
 }
 
@@ -115,12 +109,8 @@ size_t Overwrite(Edit& edit, size_t offset, std::string_view bytes) {
 
 std::string_view StringBytes(const Object& object, StringScratch& scratch) {
   switch (object.encoding()) {
-    case kStringInt: {
-      char* begin = scratch.digits;
-      const auto [end, error] =
-          std::to_chars(begin, begin + sizeof(scratch.digits), IntValue(object));
-      return {begin, static_cast<size_t>(end - begin)};
-    }
+    case kStringInt:
+      return {scratch.digits, FormatInt64(scratch.digits, IntValue(object))};
     case kStringBlob:
       return BlobOf(object).bytes();
     default:

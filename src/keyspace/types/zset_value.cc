@@ -318,8 +318,7 @@ bool IsValidInlineZset(uint8_t encoding, std::string_view value) {
 Body* LoadZsetValue(uint8_t encoding, int home, uint64_t hash_seed, ValueSource& in) {
   if (encoding == kZsetTree) return ZsetTree::Load(home, hash_seed, in);
   if (encoding != kZsetPackedBlob) return nullptr;
-  return Blob::Load(home, in,
-                    [](std::string_view block) { return IsValidInlineZset(kZsetPacked, block); });
+  return Blob::Load(home, in, [](std::string_view block) { return PackedZset::Valid(block); });
 }
 
 void DigestZset(const Object& object, Digest& digest) {

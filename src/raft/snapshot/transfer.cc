@@ -845,11 +845,8 @@ void SnapshotTransfer::Run() {
       ++events;
     }
     if (thread_.stopping()) return;
-    int64_t wait = sender_->Poll(rate_.load(std::memory_order_relaxed));
-    const int64_t receiver_wait = receiver_->Poll();
-    if (wait == SnapshotSender::kForever || (receiver_wait >= 0 && receiver_wait < wait)) {
-      wait = receiver_wait;
-    }
+    const int64_t sender_wait = sender_->Poll(rate_.load(std::memory_order_relaxed));
+    const int64_t wait = Sooner(sender_wait, receiver_->Poll());
     Publish();
     if (wait == 0 || events == kEventsPerRound) continue;
     thread_.Sleep(wait == SnapshotSender::kForever

@@ -290,7 +290,8 @@ Status Link::OnIdentityFrame(const Frame& frame, std::string_view content) {
   if (!dialed_) {
     WriteHandshake(FrameType::kWelcome, 0, Encode(owner_->Introduce(*this)));
   }
-  Establish();
+  established_ = true;
+  owner_->OnEstablished(*this);
   return {};
 }
 
@@ -300,11 +301,6 @@ Status Link::Refuse(Refusal refusal, const Status& reason) {
   WriteHandshake(FrameType::kRefuse, static_cast<uint8_t>(refusal),
                  reason.message().substr(0, room));
   return {StatusCode::kInvalidArgument, std::string(reason.message())};
-}
-
-void Link::Establish() {
-  established_ = true;
-  owner_->OnEstablished(*this);
 }
 
 Status Link::OnProbe(FrameType type, std::string_view payload) {

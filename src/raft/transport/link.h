@@ -133,7 +133,6 @@ class Link final : public net::Connection::Handler {
   Status OnProbe(FrameType type, std::string_view payload);
   Status OnPong(std::string_view payload);
   void Deliver(Message&& message);
-  void Establish();
   void WriteFrame(FrameType type, std::string_view payload, uint8_t kind = 0);
   void WriteHandshake(FrameType type, uint8_t kind = 0, std::string_view content = {});
   // With mark 0, the ping measures the round-trip time.

@@ -38,16 +38,9 @@ bool TakeCrc(uint64_t seed, std::string_view* bytes) {
   return GetFixed(&stored, &crc) && crc == ExtendCrc32c(static_cast<uint32_t>(seed), *bytes);
 }
 
-Result<std::string> ReadUpTo(const FileReader& file, uint64_t offset, size_t size) {
-  std::string bytes(size, '\0');
-  KIWI_ASSIGN_OR_RETURN(const size_t read, file.Read(offset, size, bytes.data()));
-  bytes.resize(read);
-  return bytes;
-}
-
 // Returns nullopt if the file is not encrypted.
 Result<std::optional<std::string>> ReadSealedHeader(const FileReader& file) {
-  Result<std::string> header = ReadUpTo(file, 0, kSealedHeaderBytes);
+  Result<std::string> header = file.ReadUpTo(0, kSealedHeaderBytes);
   // Engines report an unreadable table as a generic I/O error.
   if (!header.ok()) return Status(StatusCode::kCorruption, std::string(header.status().message()));
   if (!header->starts_with(kSealedMagic)) return std::optional<std::string>();
@@ -180,7 +173,7 @@ class SealedReader final : public FileReader {
   Result<std::string> ReadPieces(uint64_t first, uint64_t last) const {
     const uint64_t count = last + 1 - first;
     KIWI_ASSIGN_OR_RETURN(const std::string bytes,
-                          ReadUpTo(*file_, PieceOffset(first), count * kPieceStoredBytes));
+                          file_->ReadUpTo(PieceOffset(first), count * kPieceStoredBytes));
     KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<Unsealer> unsealer, Unsealer::Create(key_));
     std::string_view rest = bytes;
     std::string plain;
@@ -251,7 +244,7 @@ Result<std::string> PassText(std::string_view bytes, Files& in, const Files& out
   KIWI_RETURN_IF_ERROR(writer->Append(bytes));
   KIWI_RETURN_IF_ERROR(writer->Sync());
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<FileReader> reader, out.Open(kTextName));
-  return ReadUpTo(*reader, 0, reader->size());
+  return reader->ReadUpTo(0, reader->size());
 }
 
 }  // namespace
@@ -281,7 +274,7 @@ Result<KeyId> VerifySealedFile(const FileReader& stored) {
   GetFixed(&wrapped, &id);
   for (uint64_t number = 0; number <= LastPiece(stored); ++number) {
     KIWI_ASSIGN_OR_RETURN(const std::string bytes,
-                          ReadUpTo(stored, PieceOffset(number), kPieceStoredBytes));
+                          stored.ReadUpTo(PieceOffset(number), kPieceStoredBytes));
     std::string_view piece = bytes;
     KIWI_RETURN_IF_ERROR(TakePiece(number, &piece).status());
   }

@@ -42,16 +42,10 @@ bool WriteBlocks(int fd, uint64_t offset, std::string_view blocks) {
 class SystemBlockFile final : public BlockFile {
  public:
   SystemBlockFile(std::string path, bool direct) : path_(std::move(path)), direct_(direct) {}
-  ~SystemBlockFile() override {
-    if (direct_fd_ >= 0) close(direct_fd_);
-    if (cached_fd_ >= 0) close(cached_fd_);
-  }
-  SystemBlockFile(const SystemBlockFile&) = delete;
-  SystemBlockFile& operator=(const SystemBlockFile&) = delete;
 
   Status Open() {
-    int& fd = direct_ ? direct_fd_ : cached_fd_;
-    fd = open(path_.c_str(), O_RDWR | O_CLOEXEC | (direct_ ? O_DIRECT | O_DSYNC : 0));
+    const int fd = open(path_.c_str(), O_RDWR | O_CLOEXEC | (direct_ ? O_DIRECT | O_DSYNC : 0));
+    (direct_ ? direct_fd_ : cached_fd_).Reset(fd);
     if (fd < 0) return FileError("open", path_);
     const off_t end = lseek(fd, 0, SEEK_END);
     if (end < 0) return FileError("seek in", path_);
@@ -66,10 +60,11 @@ class SystemBlockFile final : public BlockFile {
     const bool all_synced =
         cached_writes_.load(std::memory_order_relaxed) == synced_.load(std::memory_order_acquire);
     if (sync && direct_ && all_synced) {
-      return WriteBlocks(direct_fd_, offset, blocks) ? Status() : Fail("write");
+      return WriteBlocks(direct_fd_.get(), offset, blocks) ? Status() : Fail("write");
     }
-    if (cached_fd_ < 0) cached_fd_ = open(path_.c_str(), O_RDWR | O_CLOEXEC);
-    if (cached_fd_ < 0 || !WriteBlocks(cached_fd_, offset, blocks)) return Fail("write");
+    if (cached_fd_.get() < 0) cached_fd_.Reset(open(path_.c_str(), O_RDWR | O_CLOEXEC));
+    if (cached_fd_.get() < 0 || !WriteBlocks(cached_fd_.get(), offset, blocks))
+      return Fail("write");
     cached_writes_.fetch_add(1, std::memory_order_release);
     if (sync) return Sync();
     WriteBehind(offset, offset + blocks.size());
@@ -83,13 +78,13 @@ class SystemBlockFile final : public BlockFile {
     if (failed_.load(std::memory_order_acquire)) return RefusedAfterError(path_);
     const uint64_t writes = cached_writes_.load(std::memory_order_acquire);
     if (writes == synced_.load(std::memory_order_relaxed)) return {};
-    if (fdatasync(cached_fd_) != 0) return Fail("sync");
+    if (fdatasync(cached_fd_.get()) != 0) return Fail("sync");
     synced_.store(writes, std::memory_order_release);
     return {};
   }
 
   Status Read(uint64_t offset, size_t size, char* out) const override {
-    const int fd = direct_ ? direct_fd_ : cached_fd_;
+    const int fd = (direct_ ? direct_fd_ : cached_fd_).get();
     while (size > 0) {
       const ssize_t n = pread(fd, out, size, static_cast<off_t>(offset));
       if (n < 0 && errno == EINTR) continue;
@@ -114,7 +109,7 @@ class SystemBlockFile final : public BlockFile {
     begun_ = std::min(begun_, offset);  // The file may be rewritten from its start.
     if (end - begun_ < kWriteBehindBytes) return;
     const auto begin = static_cast<off_t>(begun_);
-    (void)sync_file_range(cached_fd_, begin, static_cast<off_t>(end) - begin,
+    (void)sync_file_range(cached_fd_.get(), begin, static_cast<off_t>(end) - begin,
                           SYNC_FILE_RANGE_WRITE);
     begun_ = end;
   }
@@ -123,10 +118,10 @@ class SystemBlockFile final : public BlockFile {
 
   const std::string path_;
   const bool direct_;
-  int direct_fd_ = -1;
+  Descriptor direct_fd_;
   // Buffered descriptor, for unsynced writes and for file systems without direct I/O. Opened on
   // first use, before cached_writes_ is incremented.
-  int cached_fd_ = -1;
+  Descriptor cached_fd_;
   uint64_t size_ = 0;
   uint64_t begun_ = 0;  // Writeback has been started up to here. Writer thread only.
   std::atomic<bool> failed_{false};

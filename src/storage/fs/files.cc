@@ -261,6 +261,13 @@ Result<std::unique_ptr<Files>> OpenFiles(const std::string& directory, FaultInje
 
 std::unique_ptr<Files> OpenMemoryFiles() { return std::make_unique<MemoryFiles>(); }
 
+Result<std::string> FileReader::ReadUpTo(uint64_t offset, size_t size) const {
+  std::string bytes(size, '\0');
+  KIWI_ASSIGN_OR_RETURN(const size_t read, Read(offset, size, bytes.data()));
+  bytes.resize(read);
+  return bytes;
+}
+
 // --- the directory of a database ---
 
 namespace {

@@ -34,6 +34,9 @@ class FileReader {
   // Returns a reader of the stored bytes, which are ciphertext for an encrypted file. The result
   // lives as long as this reader.
   virtual const FileReader& stored() const { return *this; }
+
+  // Like Read, but returns the bytes.
+  Result<std::string> ReadUpTo(uint64_t offset, size_t size) const;
 };
 
 // Thread-safe, but each file has only one writer.

@@ -250,9 +250,7 @@ std::string EncodeDatabaseLink(const DatabaseLink& link) {
 
 Result<DatabaseLink> ReadDatabaseLink(const Files& directory, const std::string& name) {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<FileReader> file, directory.Open(name));
-  std::string bytes(kLinkBytesMax, '\0');
-  KIWI_ASSIGN_OR_RETURN(const size_t size, file->Read(0, bytes.size(), bytes.data()));
-  bytes.resize(size);
+  KIWI_ASSIGN_OR_RETURN(const std::string bytes, file->ReadUpTo(0, kLinkBytesMax));
   if (!bytes.starts_with(kLinkMagic)) return DatabaseLink();
   std::string_view in = std::string_view(bytes).substr(kLinkMagic.size());
   std::string_view engine;
