@@ -1,9 +1,9 @@
 #include "base/build.h"
 
 #include <elf.h>
-#include <fmt/format.h>
-#include <fmt/ranges.h>
 #include <link.h>
+#include <spdlog/fmt/fmt.h>
+#include <spdlog/fmt/ranges.h>
 
 #include <algorithm>
 #include <cstring>

@@ -145,7 +145,6 @@ bool Loop::Impl::DecideToBlock(bool work_left) {
     sleeping.store(false, std::memory_order_relaxed);
     return false;
   }
-  Count(counters.polls_blocking);
   return true;
 }
 
@@ -189,7 +188,6 @@ void Loop::Impl::Leave() {
 void Loop::Impl::WakeFromOutside() {
   if (!sleeping.load(std::memory_order_seq_cst)) return;
   if (!sleeping.exchange(false, std::memory_order_seq_cst)) return;
-  counters.wake_ups.fetch_add(1, std::memory_order_relaxed);
   uv_async_send(&async);
 }
 
@@ -340,8 +338,6 @@ LoopStats Loop::stats() const {
   const Impl::Counters& c = impl_->counters;
   LoopStats s;
   s.iterations = c.iterations.load(std::memory_order_relaxed);
-  s.polls_blocking = c.polls_blocking.load(std::memory_order_relaxed);
-  s.wake_ups = c.wake_ups.load(std::memory_order_relaxed);
   s.tasks = c.tasks.load(std::memory_order_relaxed);
   s.reads = c.reads.load(std::memory_order_relaxed);
   s.bytes_in = c.bytes_in.load(std::memory_order_relaxed);

@@ -49,8 +49,6 @@ struct LoopOptions {
 // Totals since the start, written only by the loop.
 struct LoopStats {
   uint64_t iterations = 0;
-  uint64_t polls_blocking = 0;  // iterations that could sleep
-  uint64_t wake_ups = 0;        // system calls by other threads to wake this loop
   uint64_t tasks = 0;
   uint64_t reads = 0;
   uint64_t bytes_in = 0;

@@ -209,8 +209,7 @@ struct Loop::Impl {
   bool had_event = false;
 
   struct Counters {
-    std::atomic<uint64_t> iterations{0}, polls_blocking{0}, wake_ups{0}, tasks{0}, reads{0},
-        bytes_in{0}, flushes{0}, bytes_out{0};
+    std::atomic<uint64_t> iterations{0}, tasks{0}, reads{0}, bytes_in{0}, flushes{0}, bytes_out{0};
   } counters;
 };
 

@@ -35,8 +35,6 @@ using MemberPtr = std::shared_ptr<Member>;
 
 void Add(const LoopStats& from, LoopStats* to) {
   to->iterations += from.iterations;
-  to->polls_blocking += from.polls_blocking;
-  to->wake_ups += from.wake_ups;
   to->tasks += from.tasks;
   to->reads += from.reads;
   to->bytes_in += from.bytes_in;
