@@ -22,19 +22,17 @@ struct HelloOptions {
 
 // Returns the first error, or an empty string. If an option is repeated, the last one wins.
 std::string ParseHelloOptions(Args args, HelloOptions* options) {
-  for (size_t i = 2; i < args.size(); ++i) {
-    const size_t left = args.size() - i - 1;
-    if (EqualsIgnoreCase(args[i], "auth") && left >= 2) {
-      options->login = args.subspan(i + 1, 2);
-      i += 2;
-    } else if (EqualsIgnoreCase(args[i], "setname") && left >= 1) {
-      options->name = args[++i];
-      if (!ValidClientName(args[i])) return std::string(kInvalidClientName);
+  ArgParser parser(args, 2);
+  while (parser.More()) {
+    if (parser.Eat("auth", 2)) {
+      options->login = parser.Take(2);
+    } else if (parser.Eat("setname", 1)) {
+      parser.Require(ValidClientName(options->name.emplace(parser.Next())), kInvalidClientName);
     } else {
-      return "ERR Syntax error in HELLO option '" + std::string(UpToNul(args[i])) + "'";
+      parser.Fail("ERR Syntax error in HELLO option '" + std::string(UpToNul(parser.Peek())) + "'");
     }
   }
-  return {};
+  return parser.error();
 }
 
 }  // namespace

@@ -331,36 +331,23 @@ struct FailoverTarget {
   int64_t port = 0;
 };
 
-// Returns false after writing an error.
-bool ParseFailover(Context& ctx, FailoverTarget* target, bool* abort) {
-  for (size_t i = 1; i < ctx.args.size(); ++i) {
-    const size_t left = ctx.args.size() - i - 1;
-    int64_t timeout_ms = 0;
-    if (EqualsIgnoreCase(ctx.args[i], "to") && left >= 2 && target->host.empty()) {
-      target->host = ctx.args[i + 1];
-      if (!IntArg(ctx, ctx.args[i + 2], &target->port)) return false;
-      i += 2;
-    } else if (EqualsIgnoreCase(ctx.args[i], "timeout") && left >= 1) {
-      if (!IntArg(ctx, ctx.args[++i], &timeout_ms)) return false;
-      if (timeout_ms <= 0) {
-        ctx.reply.Error("ERR FAILOVER timeout must be greater than 0");
-        return false;
-      }
-    } else if (EqualsIgnoreCase(ctx.args[i], "abort") && ctx.args.size() == 2) {
-      *abort = true;
-    } else if (!EqualsIgnoreCase(ctx.args[i], "force")) {
-      ctx.reply.Error(kSyntaxError);
-      return false;
+void Failover(Context& ctx) {
+  if (ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "abort")) {
+    return ctx.reply.Error("ERR No failover in progress.");
+  }
+  FailoverTarget target;
+  ArgParser parser(ctx.args, 1);
+  while (parser.More()) {
+    if (target.host.empty() && parser.Eat("to", 2)) {
+      target.host = parser.Next();
+      target.port = parser.Int();
+    } else if (parser.Eat("timeout", 1)) {
+      parser.Require(parser.Int() > 0, "ERR FAILOVER timeout must be greater than 0");
+    } else if (!parser.Eat("force")) {
+      parser.Reject();
     }
   }
-  return true;
-}
-
-void Failover(Context& ctx) {
-  FailoverTarget target;
-  bool abort = false;
-  if (!ParseFailover(ctx, &target, &abort)) return;
-  if (abort) return ctx.reply.Error("ERR No failover in progress.");
+  if (!parser.Check(ctx)) return;
   const ClusterState cluster = ctx.server->describe_cluster().For(UsesTls(ctx.session));
   if (!cluster.leads()) {
     return ctx.reply.Error("ERR FAILOVER is not valid when server is a replica.");

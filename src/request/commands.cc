@@ -4,6 +4,7 @@
 #include <functional>
 #include <limits>
 #include <map>
+#include <optional>
 #include <string>
 #include <utility>
 #include <vector>
@@ -41,18 +42,14 @@ bool TimeoutMsArg(Context& ctx, std::string_view text, int64_t* timeout_ms) {
 // --- CLIENT LIST and CLIENT KILL ---
 
 bool ParseClientType(std::string_view name, ClientType* type) {
-  if (EqualsIgnoreCase(name, "normal")) {
-    *type = ClientType::kNormal;
-  } else if (EqualsIgnoreCase(name, "pubsub")) {
-    *type = ClientType::kPubsub;
-  } else if (EqualsIgnoreCase(name, "master")) {
-    *type = ClientType::kMaster;
-  } else if (EqualsIgnoreCase(name, "replica") || EqualsIgnoreCase(name, "slave")) {
-    *type = ClientType::kReplica;
-  } else {
-    return false;
-  }
-  return true;
+  constexpr Keyword<ClientType> kTypes[] = {{"normal", ClientType::kNormal},
+                                            {"pubsub", ClientType::kPubsub},
+                                            {"master", ClientType::kMaster},
+                                            {"replica", ClientType::kReplica},
+                                            {"slave", ClientType::kReplica}};
+  const std::optional<ClientType> found = FindKeyword(name, kTypes);
+  if (found) *type = *found;
+  return found.has_value();
 }
 
 std::string_view IpOf(const ClientInfo& client) {
@@ -262,37 +259,25 @@ bool ClientExists(Context& ctx, uint64_t id) {
 
 // Returns false after writing an error. FindConflict checks the combination of the options.
 bool ParseTrackingOptions(Context& ctx, TrackingOptions* options) {
-  for (size_t i = 3; i < ctx.args.size(); ++i) {
-    const std::string_view option = ctx.args[i];
-    const bool has_value = i + 1 < ctx.args.size();
-    if (EqualsIgnoreCase(option, "redirect") && has_value) {
-      if (options->redirect != 0) {
-        ctx.reply.Error("ERR A client can only redirect to a single other client");
-        return false;
-      }
-      int64_t id = 0;
-      if (!IntArg(ctx, ctx.args[++i], &id)) return false;
+  ArgParser parser(ctx.args, 3);
+  while (parser.More()) {
+    if (parser.Eat("redirect", 1)) {
+      parser.Require(options->redirect == 0,
+                     "ERR A client can only redirect to a single other client");
+      const int64_t id = parser.Int();
       options->redirect = static_cast<uint64_t>(id);
-      if (id <= 0 || !ClientExists(ctx, options->redirect)) {
-        ctx.reply.Error("ERR The client ID you want redirect to does not exist");
-        return false;
-      }
-    } else if (EqualsIgnoreCase(option, "prefix") && has_value) {
-      options->prefixes.emplace_back(ctx.args[++i]);
-    } else if (EqualsIgnoreCase(option, "bcast")) {
-      options->broadcast = true;
-    } else if (EqualsIgnoreCase(option, "optin")) {
-      options->opt_in = true;
-    } else if (EqualsIgnoreCase(option, "optout")) {
-      options->opt_out = true;
-    } else if (EqualsIgnoreCase(option, "noloop")) {
-      options->no_loop = true;
+      parser.Require(id > 0 && ClientExists(ctx, options->redirect),
+                     "ERR The client ID you want redirect to does not exist");
+    } else if (parser.Eat("prefix", 1)) {
+      options->prefixes.emplace_back(parser.Next());
     } else {
-      ctx.reply.Error(kSyntaxError);
-      return false;
+      parser.Require(parser.EatFlag("bcast", &options->broadcast) ||
+                     parser.EatFlag("optin", &options->opt_in) ||
+                     parser.EatFlag("optout", &options->opt_out) ||
+                     parser.EatFlag("noloop", &options->no_loop));
     }
   }
-  return true;
+  return parser.Check(ctx);
 }
 
 // Returns an error if the options conflict with each other or with `present`, which may be null. Otherwise returns "".
@@ -460,18 +445,12 @@ void Capa(Context& ctx) {
 }
 
 void Reply(Context& ctx) {
-  if (EqualsIgnoreCase(ctx.args[2], "on")) {
-    ctx.session->SetReplyMode(ReplyMode::kOn);
-    ctx.reply.Ok();
-  } else if (EqualsIgnoreCase(ctx.args[2], "off")) {
-    ctx.session->SetReplyMode(ReplyMode::kOff);
-    ctx.reply.Ok();  // The new mode drops this reply.
-  } else if (EqualsIgnoreCase(ctx.args[2], "skip")) {
-    ctx.session->SetReplyMode(ReplyMode::kSkipNext);
-    ctx.reply.Ok();  // The new mode drops this reply.
-  } else {
-    ctx.reply.Error(kSyntaxError);
-  }
+  constexpr Keyword<ReplyMode> kModes[] = {
+      {"on", ReplyMode::kOn}, {"off", ReplyMode::kOff}, {"skip", ReplyMode::kSkipNext}};
+  const std::optional<ReplyMode> mode = FindKeyword(ctx.args[2], kModes);
+  if (!mode) return ctx.reply.Error(kSyntaxError);
+  ctx.session->SetReplyMode(*mode);
+  ctx.reply.Ok();  // OFF and SKIP drop this reply.
 }
 
 void Priority(Context& ctx) {

@@ -340,24 +340,23 @@ void ReplyOrderedStats(Context& ctx) {
   bool ascending = false;
   int limits = 0;
   int orders = 0;
-  for (size_t i = 4; i < ctx.args.size(); ++i) {
-    const std::string_view option = ctx.args[i];
-    if (EqualsIgnoreCase(option, "limit") && i + 1 < ctx.args.size()) {
-      if (!ParseInt64(ctx.args[++i], &limit) || limit < 1 || limit > kSlotCount) {
-        return ctx.reply.Error(
-            "ERR Limit has to lie in between 1 and 16384 (maximum number of slots).");
-      }
+  ArgParser parser(ctx.args, 4);
+  while (parser.More()) {
+    if (parser.Eat("limit", 1)) {
+      constexpr std::string_view kBadLimit =
+          "ERR Limit has to lie in between 1 and 16384 (maximum number of slots).";
+      limit = parser.IntAtLeast(1, kBadLimit);
+      parser.Require(limit <= kSlotCount, kBadLimit);
       ++limits;
-    } else if (EqualsIgnoreCase(option, "asc") || EqualsIgnoreCase(option, "desc")) {
-      ascending = EqualsIgnoreCase(option, "asc");
-      ++orders;
     } else {
-      return ctx.reply.Error(kSyntaxError);
+      ascending = parser.Eat("asc");
+      parser.Require(ascending || parser.Eat("desc"));
+      ++orders;
     }
-    if (limits > 1 || orders > 1) {
-      return ctx.reply.Error("ERR Multiple filters of the same type are disallowed.");
-    }
+    parser.Require(limits <= 1 && orders <= 1,
+                   "ERR Multiple filters of the same type are disallowed.");
   }
+  if (!parser.Check(ctx)) return;
   std::vector<SlotUsage> usages = MeasureSlots(ctx, traffic, 0, kSlotCount - 1);
   std::ranges::stable_sort(
       usages, [ascending](uint64_t a, uint64_t b) { return ascending ? a < b : a > b; },

@@ -90,14 +90,9 @@ namespace {
 
 // Each value knows its exact size, so SAMPLES is checked and then ignored.
 void Usage(Context& ctx) {
-  for (size_t i = 3; i < ctx.args.size(); ++i) {
-    int64_t samples = 0;
-    if (!EqualsIgnoreCase(ctx.args[i], "samples") || i + 1 == ctx.args.size()) {
-      return ctx.reply.Error(kSyntaxError);
-    }
-    if (!IntArg(ctx, ctx.args[++i], &samples)) return;
-    if (samples < 0) return ctx.reply.Error(kSyntaxError);
-  }
+  ArgParser parser(ctx.args, 3);
+  while (parser.More()) parser.Require(parser.Eat("samples", 1) && parser.Int() >= 0);
+  if (!parser.Check(ctx)) return;
   const keyspace::Object* object = ctx.db.FindNoTouch(ctx.args[2]);
   if (object == nullptr) return ctx.reply.Null();
   ctx.reply.Integer(static_cast<int64_t>(object->memory_bytes()));
