@@ -91,7 +91,7 @@ void ReplyPush(ReplyWriter& reply) {
   reply.Bulk("Some real reply following the push reply");
 }
 
-void ReplyMap(ReplyWriter& reply) {
+void ReplySampleMap(ReplyWriter& reply) {
   reply.Map(3);
   for (int i = 0; i < 3; ++i) {
     reply.Integer(i);
@@ -119,7 +119,7 @@ void DebugProtocol(Context& ctx) {
     reply.Set(3);
     for (int i = 0; i < 3; ++i) reply.Integer(i);
   } else if (EqualsIgnoreCase(type, "map")) {
-    ReplyMap(reply);
+    ReplySampleMap(reply);
   } else if (EqualsIgnoreCase(type, "attrib")) {
     ReplyAttribute(reply);
   } else if (EqualsIgnoreCase(type, "push")) {
