@@ -13,6 +13,7 @@
 #include "base/text.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
+#include "commands/core/operator_commands.h"
 #include "commands/core/server_view.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
@@ -326,9 +327,7 @@ void Stats(Context& ctx) {
   ctx.reply.Map(2);
   ctx.reply.Bulk("running_script");
   if (const auto running = script::ScriptWatch::Longest()) {
-    ctx.reply.Map(3);
-    ctx.reply.Bulk("name");
-    ctx.reply.Bulk(running->name);
+    ReplyMap(ctx.reply, {{"name", running->name}}, /*further=*/2);
     ctx.reply.Bulk("command");
     ctx.reply.Array(running->command.size());
     for (const std::string& arg : running->command) ctx.reply.Bulk(arg);
@@ -343,11 +342,7 @@ void Stats(Context& ctx) {
   ctx.reply.Bulk("engines");
   ctx.reply.Map(1);
   ctx.reply.Bulk("LUA");
-  ctx.reply.Map(2);
-  ctx.reply.Bulk("libraries_count");
-  ctx.reply.Integer(static_cast<int64_t>(libraries.size()));
-  ctx.reply.Bulk("functions_count");
-  ctx.reply.Integer(static_cast<int64_t>(functions));
+  ReplyMap(ctx.reply, {{"libraries_count", libraries.size()}, {"functions_count", functions}});
 }
 
 void FunctionKill(Context& ctx) {

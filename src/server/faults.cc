@@ -14,6 +14,7 @@
 #include "base/numbers.h"
 #include "base/random.h"
 #include "commands/core/args.h"
+#include "commands/core/operator_commands.h"
 #include "commands/core/server_view.h"
 #include "commands/core/spec.h"
 
@@ -395,11 +396,7 @@ void FaultList(Context& ctx) {
   const std::vector<server::ActiveFault> active = faults->List();
   ctx.reply.Array(active.size());
   for (const server::ActiveFault& each : active) {
-    ctx.reply.Map(7);
-    ctx.reply.Bulk("id");
-    ctx.reply.Integer(static_cast<int64_t>(each.id));
-    ctx.reply.Bulk("kind");
-    ctx.reply.Bulk(each.order.kind);
+    ReplyMap(ctx.reply, {{"id", each.id}, {"kind", each.order.kind}}, /*further=*/5);
     ReplyNode(ctx, "from", each.order.from);
     ReplyNode(ctx, "to", each.order.to);
     ctx.reply.Bulk("probability");
@@ -433,11 +430,7 @@ void FaultLog(Context& ctx) {
   const size_t shown = std::min(events.size(), static_cast<size_t>(count));
   ctx.reply.Array(shown);
   for (size_t i = events.size() - shown; i < events.size(); ++i) {
-    ctx.reply.Map(4);
-    ctx.reply.Bulk("time");
-    ctx.reply.Integer(events[i].wall_ms);
-    ctx.reply.Bulk("event");
-    ctx.reply.Bulk(events[i].what);
+    ReplyMap(ctx.reply, {{"time", events[i].wall_ms}, {"event", events[i].what}}, /*further=*/2);
     ReplyNode(ctx, "from", events[i].from);
     ReplyNode(ctx, "to", events[i].to);
   }

@@ -9,6 +9,7 @@
 #include "base/text.h"
 #include "commands/core/args.h"
 #include "commands/core/key_access.h"
+#include "commands/core/operator_commands.h"
 #include "commands/core/renames.h"
 #include "commands/core/spec.h"
 
@@ -181,24 +182,12 @@ void ReplyKeySpec(ReplyWriter& reply, const KeySpec& key_spec) {
   if (key_spec.numbered) {
     reply.Bulk("keynum");
     reply.Bulk("spec");
-    reply.Map(3);
-    reply.Bulk("keynumidx");
-    reply.Integer(0);
-    reply.Bulk("firstkey");
-    reply.Integer(1);
-    reply.Bulk("keystep");
-    reply.Integer(key_spec.step);
-    return;
+    return ReplyMap(reply, {{"keynumidx", 0}, {"firstkey", 1}, {"keystep", key_spec.step}});
   }
   reply.Bulk("range");
   reply.Bulk("spec");
-  reply.Map(3);
-  reply.Bulk("lastkey");
-  reply.Integer(key_spec.last);
-  reply.Bulk("keystep");
-  reply.Integer(key_spec.step);
-  reply.Bulk("limit");
-  reply.Integer(key_spec.limit);
+  ReplyMap(reply,
+           {{"lastkey", key_spec.last}, {"keystep", key_spec.step}, {"limit", key_spec.limit}});
 }
 
 void ReplyPair(ReplyWriter& reply, std::string_view name, std::string_view value) {

@@ -1,4 +1,4 @@
-// Helpers for Kiwi's own commands for operators: RAFT.* and SHARD.
+// Helpers for the commands of operators, such as RAFT.* and SHARD, and for replies that are maps.
 #pragma once
 
 #include <concepts>
