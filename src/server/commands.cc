@@ -129,11 +129,6 @@ constexpr CommandSpec kConfigSubcommands[] = {
          {.tips = kTipsForAllNodes, .redact = redact::ConfigSet}),
 };
 
-constexpr CommandSpec kConfigCommands[] = {
-    Container("config", kConfigSubcommands, "2.0.0",
-              "Shows and changes the configuration of the server."),
-};
-
 void Time(Context& ctx) {
   const int64_t now_us = ctx.server->path->node.running_clock().UnixUs();
   ctx.reply.Array(2);
@@ -198,6 +193,8 @@ constexpr CommandSpec kModuleSubcommands[] = {
 };
 
 constexpr CommandSpec kServerCommands[] = {
+    Container("config", kConfigSubcommands, "2.0.0",
+              "Shows and changes the configuration of the server."),
     Container("module", kModuleSubcommands, "4.0.0", "Shows that there are no modules."),
     Spec("lolwut", Lolwut, -1, kFast, kNoKeys,
          {"[VERSION version]", "5.0.0", "O(1)", "Shows the version, and something about birds."},
@@ -215,6 +212,5 @@ constexpr CommandSpec kServerCommands[] = {
 }  // namespace
 
 Family ServerCommands() { return {Group::kServer, kServerCommands}; }
-Family ConfigCommands() { return {Group::kServer, kConfigCommands}; }
 
 }  // namespace kiwi::commands

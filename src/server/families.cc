@@ -20,20 +20,17 @@ namespace kiwi::commands {
   ROW(Stream)              \
   ROW(StreamRead)          \
   ROW(StreamGroup)         \
-  ROW(StreamRemoval)       \
   ROW(Bitmap)              \
   ROW(Hyperloglog)         \
   ROW(Generic)             \
   ROW(Expire)              \
   ROW(Scan)                \
-  ROW(Object)              \
   ROW(Dump)                \
   ROW(Connection)          \
   ROW(Client)              \
   ROW(Server)              \
   ROW(KeyspaceAdmin)       \
   ROW(Info)                \
-  ROW(Config)              \
   ROW(Command)             \
   ROW(Memory)              \
   ROW(CommandLog)          \

@@ -148,55 +148,6 @@ constexpr KeySpec kCopyKeys[] = {
     {.flags = kKeyOW | kKeyUpdate, .begin = 2},
 };
 
-constexpr CommandSpec kGenericCommands[] = {
-    Spec("del", Del, -2, kWrite | kCheap, AllKeys(kKeyRM | kKeyDelete),
-         {"key...", "1.0.0", "O(N) where N is the number of keys and of the elements in them",
-          "Deletes keys."},
-         {.tips = "request_policy:multi_shard response_policy:agg_sum",
-          .no_op = {DeletesNothing},
-          .events = {'g', "", EventRule::kStores}}),
-    Spec("unlink", Del, -2, kWrite | kFast, AllKeys(kKeyRM | kKeyDelete),
-         {"key...", "4.0.0", "O(1) for each key", "Deletes keys; what they held is freed later."},
-         {.tips = "request_policy:multi_shard response_policy:agg_sum",
-          .no_op = {DeletesNothing},
-          .events = {'g', "", EventRule::kStores}}),
-    Spec("exists", Exists, -2, kReadOnly | kFast, AllKeys(kKeyRO),
-         {"key...", "1.0.0", "O(N) where N is the number of keys",
-          "Answers how many of the keys exist."},
-         {.tips = "request_policy:multi_shard response_policy:agg_sum"}),
-    Spec(
-        "touch", Touch, -2, kReadOnly | kFast, AllKeys(kKeyRO),
-        {"key...", "3.2.1", "O(N) where N is the number of keys",
-         "Answers how many of the keys exist and notes that they were used."},
-        {.tips = "request_policy:multi_shard response_policy:agg_sum", .special = Special::kTouch}),
-    Spec("type", TypeOf, 2, kReadOnly | kFast, kInspectsKey,
-         {"key", "1.0.0", "O(1)", "Answers the type of the value under a key."}),
-    Spec("rename", Rename, 3, kWrite, {.keys = {1, 2, 1}, .key_specs = kRenameKeys},
-         {"key newkey", "1.0.0", "O(1)", "Gives a key another name, whatever that name held."},
-         {.events = {'g', "rename_from", EventRule::kMoves, "rename_to"}, .cost = NoCost}),
-    Spec("renamenx", Renamenx, 3, kWrite | kFast, {.keys = {1, 2, 1}, .key_specs = kRenamenxKeys},
-         {"key newkey", "1.0.0", "O(1)", "Gives a key another name if that name is free."},
-         {.events = {'g', "rename_from", EventRule::kMoves, "rename_to"}}),
-    Spec("copy", Copy, -3, kWrite | kDenyOom, {.keys = {1, 2, 1}, .key_specs = kCopyKeys},
-         {"source destination [DB db] [REPLACE]", "6.2.0", "O(N) where N is the size of the value",
-          "Copies the value of a key to another key, in this or another database."},
-         {.growth = GrowthOfCopy,
-          .events = {'g', "copy_to", EventRule::kStores},
-          .cluster_mode_error = CopyInClusterMode,
-          .find_databases = FindCopyDatabases}),
-    Spec("move", Move, 3, kWrite | kFast, kReadsAndUpdatesKey,
-         {"key db", "1.0.0", "O(1)", "Moves a key to another database if it is free there."},
-         {.events = {'g', "move_from", EventRule::kMoves, "move_to"},
-          .cluster_mode_error = MoveInClusterMode,
-          .find_databases = DatabasesAt<2>}),
-};
-
-}  // namespace
-
-Family GenericCommands() { return {Group::kGeneric, kGenericCommands}; }
-
-namespace {
-
 // --- OBJECT ---
 
 // Finds the key without noting an access. Returns null after replying with null if it is missing.
@@ -258,7 +209,47 @@ constexpr CommandSpec kObjectSubcommands[] = {
          {.tips = "nondeterministic_output", .cost = NoCost}),
 };
 
-constexpr CommandSpec kObjectCommands[] = {
+constexpr CommandSpec kGenericCommands[] = {
+    Spec("del", Del, -2, kWrite | kCheap, AllKeys(kKeyRM | kKeyDelete),
+         {"key...", "1.0.0", "O(N) where N is the number of keys and of the elements in them",
+          "Deletes keys."},
+         {.tips = "request_policy:multi_shard response_policy:agg_sum",
+          .no_op = {DeletesNothing},
+          .events = {'g', "", EventRule::kStores}}),
+    Spec("unlink", Del, -2, kWrite | kFast, AllKeys(kKeyRM | kKeyDelete),
+         {"key...", "4.0.0", "O(1) for each key", "Deletes keys; what they held is freed later."},
+         {.tips = "request_policy:multi_shard response_policy:agg_sum",
+          .no_op = {DeletesNothing},
+          .events = {'g', "", EventRule::kStores}}),
+    Spec("exists", Exists, -2, kReadOnly | kFast, AllKeys(kKeyRO),
+         {"key...", "1.0.0", "O(N) where N is the number of keys",
+          "Answers how many of the keys exist."},
+         {.tips = "request_policy:multi_shard response_policy:agg_sum"}),
+    Spec(
+        "touch", Touch, -2, kReadOnly | kFast, AllKeys(kKeyRO),
+        {"key...", "3.2.1", "O(N) where N is the number of keys",
+         "Answers how many of the keys exist and notes that they were used."},
+        {.tips = "request_policy:multi_shard response_policy:agg_sum", .special = Special::kTouch}),
+    Spec("type", TypeOf, 2, kReadOnly | kFast, kInspectsKey,
+         {"key", "1.0.0", "O(1)", "Answers the type of the value under a key."}),
+    Spec("rename", Rename, 3, kWrite, {.keys = {1, 2, 1}, .key_specs = kRenameKeys},
+         {"key newkey", "1.0.0", "O(1)", "Gives a key another name, whatever that name held."},
+         {.events = {'g', "rename_from", EventRule::kMoves, "rename_to"}, .cost = NoCost}),
+    Spec("renamenx", Renamenx, 3, kWrite | kFast, {.keys = {1, 2, 1}, .key_specs = kRenamenxKeys},
+         {"key newkey", "1.0.0", "O(1)", "Gives a key another name if that name is free."},
+         {.events = {'g', "rename_from", EventRule::kMoves, "rename_to"}}),
+    Spec("copy", Copy, -3, kWrite | kDenyOom, {.keys = {1, 2, 1}, .key_specs = kCopyKeys},
+         {"source destination [DB db] [REPLACE]", "6.2.0", "O(N) where N is the size of the value",
+          "Copies the value of a key to another key, in this or another database."},
+         {.growth = GrowthOfCopy,
+          .events = {'g', "copy_to", EventRule::kStores},
+          .cluster_mode_error = CopyInClusterMode,
+          .find_databases = FindCopyDatabases}),
+    Spec("move", Move, 3, kWrite | kFast, kReadsAndUpdatesKey,
+         {"key db", "1.0.0", "O(1)", "Moves a key to another database if it is free there."},
+         {.events = {'g', "move_from", EventRule::kMoves, "move_to"},
+          .cluster_mode_error = MoveInClusterMode,
+          .find_databases = DatabasesAt<2>}),
     Spec("object", nullptr, -2, 0, kNoKeys,
          {"", "2.2.3", "Depends on the subcommand",
           "Answers what is known of a value besides the value."},
@@ -267,6 +258,6 @@ constexpr CommandSpec kObjectCommands[] = {
 
 }  // namespace
 
-Family ObjectCommands() { return {Group::kGeneric, kObjectCommands}; }
+Family GenericCommands() { return {Group::kGeneric, kGenericCommands}; }
 
 }  // namespace kiwi::commands

@@ -782,9 +782,6 @@ constexpr CommandSpec kStreamCommands[] = {
          {"key producer message id", "8.6.2", "O(log(N))",
           "Records an existing entry as a message of a producer."},
          {.events = {'t'}, .effect = effects::AsNoted}),
-};
-
-constexpr CommandSpec kStreamRemovalCommands[] = {
     Spec("xdelex", DeleteEntries<false>, -5, kWrite | kFast, kDeletesFromKey,
          {"key [KEEPREF | DELREF | ACKED] IDS numids id...", "8.2.0",
           "O(log(N)) for each id and group",
@@ -801,6 +798,5 @@ constexpr CommandSpec kStreamRemovalCommands[] = {
 }  // namespace
 
 Family StreamCommands() { return {Group::kStream, kStreamCommands}; }
-Family StreamRemovalCommands() { return {Group::kStream, kStreamRemovalCommands}; }
 
 }  // namespace kiwi::commands
