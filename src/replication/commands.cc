@@ -21,6 +21,7 @@ namespace {
 using replication::DataFile;
 using replication::ReplicaClient;
 using replication::ReplicaOptions;
+using replication::StreamPosition;
 
 void Fail(Context& ctx, std::string_view why) {
   ctx.reply.Error("ERR Cannot synchronize: " + std::string(why));

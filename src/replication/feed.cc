@@ -125,8 +125,8 @@ void ReplicationFeed::Add(std::shared_ptr<connection::PushQueue> replica,
   Join({.queue = std::move(replica), .takes_field_expiry = options.takes_field_expiry});
 }
 
-std::optional<commands::StreamPosition> ReplicationFeed::Start(const connection::PushQueue& replica,
-                                                               uint64_t index) {
+std::optional<StreamPosition> ReplicationFeed::Start(const connection::PushQueue& replica,
+                                                     uint64_t index) {
   MutexLock lock(mu_);
   const auto found = std::find_if(replicas_.begin(), replicas_.end(),
                                   [&](const Replica& r) { return r.queue.get() == &replica; });
@@ -141,13 +141,11 @@ std::optional<commands::StreamPosition> ReplicationFeed::Start(const connection:
   for (auto next = first; next != held.end(); ++next) found->queue->Add(next->message);
   found->started = true;
   stream_->SelectAnew();
-  return commands::StreamPosition{stream_->id(),
-                                  first != held.end() ? first->offset : stream_->end()};
+  return StreamPosition{stream_->id(), first != held.end() ? first->offset : stream_->end()};
 }
 
 bool ReplicationFeed::Resume(std::shared_ptr<connection::PushQueue> replica,
-                             const commands::StreamPosition& position,
-                             const ReplicaOptions& options) {
+                             const StreamPosition& position, const ReplicaOptions& options) {
   MutexLock lock(mu_);
   std::optional<std::string> missed;
   if (stream_ && stream_->id() == position.id &&

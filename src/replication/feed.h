@@ -31,6 +31,12 @@
 
 namespace kiwi::replication {
 
+// A position in the stream of changes that Redis replicas receive.
+struct StreamPosition {
+  std::string id;
+  uint64_t offset = 0;  // In bytes.
+};
+
 // The options that a replica has set with REPLCONF.
 struct ReplicaOptions {
   bool only_data = false;  // Send the RDB file, but no later changes.
@@ -44,9 +50,9 @@ struct ReplicaOptions {
 // --- statistics ---
 
 struct ReplicationStats {
-  commands::StreamPosition stream;  // The end of the stream. The id is empty if there is none.
-  uint64_t backlog_begin = 0;       // The offset of the oldest byte that is kept.
-  uint64_t backlog_size = 0;        // The configured limit, in bytes.
+  StreamPosition stream;       // The end of the stream. The id is empty if there is none.
+  uint64_t backlog_begin = 0;  // The offset of the oldest byte that is kept.
+  uint64_t backlog_size = 0;   // The configured limit, in bytes.
   uint64_t full_syncs = 0;
   uint64_t partial_syncs = 0;
   uint64_t partial_syncs_refused = 0;
@@ -131,13 +137,12 @@ class ReplicationFeed {
   // Starts sending the changes after log index `index`, and returns their position in the stream.
   // Returns nullopt if the replica was dropped, because it exceeded its limit or the data were
   // replaced.
-  std::optional<commands::StreamPosition> Start(const connection::PushQueue& replica,
-                                                uint64_t index) KIWI_EXCLUDES(mu_);
+  std::optional<StreamPosition> Start(const connection::PushQueue& replica, uint64_t index)
+      KIWI_EXCLUDES(mu_);
   // Adds a replica that has the stream up to `position`, and sends it the rest. Returns false if it
   // needs a full sync.
-  bool Resume(std::shared_ptr<connection::PushQueue> replica,
-              const commands::StreamPosition& position, const ReplicaOptions& options = {})
-      KIWI_EXCLUDES(mu_);
+  bool Resume(std::shared_ptr<connection::PushQueue> replica, const StreamPosition& position,
+              const ReplicaOptions& options = {}) KIWI_EXCLUDES(mu_);
   void Remove(const connection::PushQueue& replica) KIWI_EXCLUDES(mu_);
   // Forwards a Pub/Sub message. Call PushQueue::Wake after this method and those below.
   void Publish(bool sharded, std::string_view channel, std::string_view message) KIWI_EXCLUDES(mu_);
@@ -247,13 +252,13 @@ class ReplicaClient {
   }
   // Starts the stream after the data as of log entry `index`, and returns its position. Returns nullopt if too much
   // has changed since Follow.
-  std::optional<commands::StreamPosition> Start(uint64_t index) {
+  std::optional<StreamPosition> Start(uint64_t index) {
     auto position = feed_.Start(*pushes_.get(), index);
     record_.SetFlag(connection::ClientRecord::kSynchronized, position.has_value());
     return position;
   }
   // Makes the client a replica that continues at `position`. Returns false if the backlog lacks that position.
-  bool Resume(const commands::StreamPosition& position) {
+  bool Resume(const StreamPosition& position) {
     Begin();
     const bool resumed = feed_.Resume(pushes_.Open(), position, options_);
     record_.SetFlag(connection::ClientRecord::kSynchronized, resumed);

@@ -63,10 +63,4 @@ struct ClusterState {
   bool leads() const { return ok && leader() != nullptr && leader()->node == own; }
 };
 
-// A position in the stream of changes that Redis replicas receive (replication/feed.h).
-struct StreamPosition {
-  std::string id;       // The stream's id.
-  uint64_t offset = 0;  // In bytes.
-};
-
 }  // namespace kiwi::commands

@@ -147,7 +147,7 @@ TEST_F(ReplicationFeedTest, StreamEndsWhenNoReplicaCanResume) {
   feed_.Add(replica_);
   Remove(7, "a");
   feed_.Remove(*replica_);
-  const commands::StreamPosition left = feed_.GetStats().stream;
+  const StreamPosition left = feed_.GetStats().stream;
   for (uint64_t i = 8; i < 300; ++i) Remove(i, "member");
   EXPECT_TRUE(feed_.any()) << "the backlog still has all that came since";
   for (uint64_t i = 300; i < 2000; ++i) Remove(i, "member");
@@ -155,7 +155,7 @@ TEST_F(ReplicationFeedTest, StreamEndsWhenNoReplicaCanResume) {
   EXPECT_FALSE(feed_.Resume(replica_, left));
   feed_.Add(replica_);
   EXPECT_NE(feed_.GetStats().stream.id, left.id);
-  const commands::StreamPosition again = feed_.GetStats().stream;
+  const StreamPosition again = feed_.GetStats().stream;
   feed_.Remove(*replica_);
   Forget();
   EXPECT_FALSE(feed_.any()) << "its time is up";
