@@ -11,7 +11,6 @@
 #include "acl/file.h"
 #include "acl/users.h"
 #include "base/check.h"
-#include "base/numbers.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/introspection.h"

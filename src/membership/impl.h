@@ -6,9 +6,7 @@
 #include <string>
 #include <utility>
 
-#include "base/clock.h"
 #include "base/status.h"
-#include "raft/core/message.h"
 #include "raft/transport/transport.h"
 
 namespace kiwi::membership {

@@ -6,7 +6,6 @@
 #include <optional>
 #include <string>
 
-#include "base/clock.h"
 #include "commands/core/cluster_state.h"
 #include "membership/local_node.h"
 

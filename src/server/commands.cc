@@ -9,7 +9,6 @@
 #include "base/build.h"
 #include "base/glob.h"
 #include "base/hash.h"
-#include "base/numbers.h"
 #include "base/text.h"
 #include "commands/core/args.h"
 #include "commands/core/redact.h"

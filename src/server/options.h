@@ -12,7 +12,6 @@
 #include "base/status.h"
 #include "config/config.h"
 #include "connection/client_settings.h"
-#include "membership/cluster.h"
 #include "membership/roster.h"
 #include "metrics/otlp_exporter.h"
 #include "request/breaker.h"

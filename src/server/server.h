@@ -6,7 +6,6 @@
 #include <functional>
 #include <memory>
 
-#include "base/mutex.h"
 #include "config/config.h"
 #include "server/components.h"
 

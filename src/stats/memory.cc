@@ -4,7 +4,6 @@
 #include <string>
 #include <utility>
 
-#include "base/numbers.h"
 #include "base/process.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"

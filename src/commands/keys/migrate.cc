@@ -4,7 +4,6 @@
 #include <vector>
 
 #include "base/hash.h"
-#include "base/numbers.h"
 #include "client/client.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"

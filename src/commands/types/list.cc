@@ -8,7 +8,6 @@
 #include <utility>
 #include <vector>
 
-#include "base/numbers.h"
 #include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/blocking.h"

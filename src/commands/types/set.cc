@@ -6,7 +6,6 @@
 #include <utility>
 #include <vector>
 
-#include "base/numbers.h"
 #include "base/random.h"
 #include "base/thresholds.h"
 #include "commands/core/args.h"

@@ -19,7 +19,6 @@
 
 #include "base/coding.h"
 #include "base/hash.h"
-#include "base/numbers.h"
 #include "commands/core/budget.h"
 #include "commands/core/command.h"
 #include "commands/core/key_events.h"

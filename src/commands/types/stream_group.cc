@@ -5,8 +5,6 @@
 #include <string>
 #include <vector>
 
-#include "base/numbers.h"
-#include "base/thresholds.h"
 #include "commands/core/budget.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"

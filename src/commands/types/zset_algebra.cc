@@ -6,7 +6,6 @@
 #include <string>
 #include <vector>
 
-#include "base/numbers.h"
 #include "base/text.h"
 #include "commands/core/budget.h"
 #include "commands/core/spec.h"
