@@ -21,7 +21,6 @@ class Handshake {
   virtual void SetName(std::string_view name) = 0;
 };
 
-// Writes the reply to AUTH.
 void AnswerAuth(Args args, Handshake& connection, protocol::ReplyWriter& reply);
 
 // Applies the options of HELLO and sets the protocol version of `reply`. Returns false after it has

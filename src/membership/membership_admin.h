@@ -37,7 +37,7 @@ struct SnapshotReport {
 struct ClusterReport {
   uint64_t cluster_id = 0;
   uint64_t shard = 0;
-  uint64_t generation = 0;  // The generation's number.
+  uint64_t generation = 0;
   uint64_t generation_id = 0;
   std::string state;  // identity::NameOf
   Address raft;

@@ -109,9 +109,9 @@ class Login {
   const SessionServices& services_;
   connection::ClientRecord& record_;
   acl::AclUserRef user_;
-  acl::AclUserRef
-      exec_user_;            // The user who sent the running EXEC, if an AUTH in it has succeeded.
-  uint64_t user_as_of_ = 0;  // AclUsers::version() when user_ was looked up.
+  // The user who sent the running EXEC, if an AUTH in it has succeeded.
+  acl::AclUserRef exec_user_;
+  uint64_t user_as_of_ = 0;          // AclUsers::version() when user_ was looked up.
   uint64_t unrestricted_as_of_ = 0;  // Equals user_as_of_, or 0 if the user is restricted.
   size_t priority_table_ = 0;
   bool authenticated_ = false;

@@ -44,8 +44,8 @@ struct LargeArgs {
   static std::unique_ptr<LargeArgs> Of(const commands::Command& command, commands::Args args);
 
   struct Argument {
-    size_t place = 0;        // The argument's index in the command.
-    std::string id;          // The id of the upload.
+    size_t place = 0;  // The argument's index in the command.
+    std::string id;
     std::string_view bytes;  // Points into the client's input.
   };
   std::vector<Argument> arguments;

@@ -46,11 +46,11 @@ struct ProcessHooks {
   std::function<void()> request_restart;
   // Start calls it once the data are loaded, before it binds the metrics port. It may wait.
   std::function<void()> loaded = [] {};
-  Faults* faults = nullptr;  // It is null unless fault injection is enabled.
+  Faults* faults = nullptr;  // Null unless fault injection is enabled.
 };
 
-// Only code that spans all components takes this struct: the settings and the statistics. Every
-// other class gets just its own collaborators.
+// Only code that spans all components takes this struct: the options, the statistics, and
+// commands such as DEBUG and SHUTDOWN. Every other class gets just its own collaborators.
 //
 // The members are constructed from top to bottom. A constructor may store a pointer to a later
 // member but must not use it. All threads must have stopped before the struct is destroyed.
@@ -68,7 +68,7 @@ struct Components {
   const ProcessHooks hooks;
   commands::ServerView view;  // Complete before the start.
   const std::unique_ptr<request::Engine> engine;
-  const std::unique_ptr<membership::Cluster> cluster;  // It is null without a raft.port.
+  const std::unique_ptr<membership::Cluster> cluster;  // Null without a raft.port.
   request::ClientGate client_gate;
   backup::Backups backups;
   acl::AclUsers users;

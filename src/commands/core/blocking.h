@@ -45,8 +45,8 @@ struct Blocking {
   // For a call that can become ready by the passing of time alone: returns the milliseconds after
   // which to check it again, or 0 for never. May be null. The caller holds the stripes.
   int64_t (*recheck_ms)(Args args, const keyspace::Db& db) = nullptr;
-  bool first_key_only = false;  // Waits only for the first key.
-  bool needs_key = false;       // Fails when the key is deleted.
+  bool first_key_only = false;
+  bool needs_key = false;  // Fails when the key is deleted.
 };
 
 }  // namespace kiwi::commands

@@ -19,7 +19,7 @@
 
 namespace kiwi::commands {
 
-// The commands of one source file.
+// Commands that share a source file and a group.
 struct Family {
   Group group = Group::kGeneric;  // The default of its rows.
   std::span<const CommandSpec> specs;

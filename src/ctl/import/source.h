@@ -25,7 +25,6 @@ struct SourceAddress {
   client::ConnectOptions connect;
   ServerIdentity identity = {};  // Verified by each connection.
 };
-// Returns true if the URL asks for TLS.
 inline bool IsTlsUrl(std::string_view url) { return url.starts_with("rediss://"); }
 // `connect` must have a TLS context exactly if IsTlsUrl(url). The URL or KIWI_IMPORT_AUTH adds the login.
 Result<SourceAddress> ParseSource(const std::string& url, client::ConnectOptions connect);
