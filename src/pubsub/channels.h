@@ -82,7 +82,7 @@ class Channels {
   // Returns false if no channel or pattern has a subscriber, so callers need not build messages.
   bool has_listeners() const { return listeners_.load(std::memory_order_relaxed) != 0; }
 
-  size_t Count(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);
+  size_t Count(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);  // Counts the names.
   uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const KIWI_EXCLUDES(mu_);
   std::vector<SubscriberCount> List(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);
   // Returns the queues of the clients that subscribe to a name that `matches` accepts. `matches`

@@ -172,8 +172,8 @@ class Pubsub final : public commands::PubsubView {
   // --- peers; these methods never block ---
   // Sets the transport. Call this before the first peer connects. `wire` must outlive all peers.
   void SetWire(raft::SnapshotWire* wire) { wire_ = wire; }
-  void OnPeerUp(raft::NodeId peer) KIWI_EXCLUDES(sending_mu_);
-  void OnPeerDown(raft::NodeId peer) KIWI_EXCLUDES(sending_mu_);
+  void OnPeerUp(raft::NodeId peer) KIWI_EXCLUDES(sending_mu_);     // The link to `peer` is up.
+  void OnPeerDown(raft::NodeId peer) KIWI_EXCLUDES(sending_mu_);   // The link to `peer` is down.
   void OnPeerSilent(raft::NodeId peer) KIWI_EXCLUDES(counts_mu_);  // The link from `peer` is down.
   void OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string_view payload);
   // Sends the changed subscriber counts to the peers. Call this at the end of each loop iteration,
