@@ -1,8 +1,8 @@
-"""The commands that fill a golden data directory, and the reads that verify it.
+"""The commands that fill the golden files, and the reads that verify them.
 
-A golden directory is written once by a released build and committed under tests/golden/<version>/;
-every later build must open it and find the same (golden_test.py). Add to these lists in a new version
-only: what an old directory was made from stays with it, in its expected.json.
+A released build writes its data directories, backup and archive once, into tests/golden/<version>/. Every later build
+must find the same data in them (golden_test.py). A new version may add commands: each expected.json keeps what its own
+version saw.
 """
 
 FAR_FUTURE_MS = 4102444800000  # 2100-01-01: an expiry that no test run will see pass
@@ -39,6 +39,8 @@ def before_checkpoint():
     yield ("XGROUP", "CREATE", "stream", "group", "5-0")
     yield ("XREADGROUP", "GROUP", "group", "anna", "COUNT", 150, "STREAMS", "stream", ">")
     yield ("XGROUP", "CREATECONSUMER", "stream", "group", "inactive")
+    yield ("XADD", "stream:idempotent", "IDMP", "producer", "first", "*", "field", "value")
+    yield ("XNACK", "stream", "group", "FAIL", "IDS", 1, "9-0")
     for i in range(500):
         yield ("SET", f"many:{i}", f"value of {i}")
     yield ("SELECT", 3)
@@ -46,7 +48,7 @@ def before_checkpoint():
     yield ("SELECT", 0)
 
 
-def behind_checkpoint():
+def after_checkpoint():
     """Yields the commands that are only in the log if the server is killed."""
     yield ("APPEND", "string:embedded", " and longer")
     yield ("INCRBY", "string:int", 5)
@@ -68,6 +70,7 @@ def behind_checkpoint():
     yield ("XDEL", "stream", "7-1", "250-1")
     yield ("XACK", "stream", "group", "6-0", "7-1", "8-2")
     yield ("XREADGROUP", "GROUP", "group", "berta", "COUNT", 10, "STREAMS", "stream", ">")
+    yield ("XADD", "stream:idempotent", "IDMPAUTO", "producer", "*", "field", "second")
     yield ("XTRIM", "stream", "MAXLEN", "~", 180)
     yield ("SUNIONSTORE", "set:union", "set:ints", "set:small")
     yield ("MULTI",)

@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""Writes tests/golden/<version>/<engine>-<ending>/: once for each released version and log engine.
+"""Writes tests/golden/<version>/, once for each release.
 
-`clean` was ended by SIGTERM, `killed` by kill -9 with writes after the last checkpoint.
+<engine>-clean is a data directory that was stopped by SIGTERM, and <engine>-killed one that got kill -9 after its last
+checkpoint. `saved` has a backup, and an archive whose log continues after its backup.
 Run it with PYTHONPATH=tests.
 """
 import argparse
@@ -11,6 +12,7 @@ import sys
 
 import golden_data
 from testing import paths
+from testing.ctl import ctl, succeeded
 from testing.resp import RespError
 from testing.server import LOG_ENGINES, Server
 from testing.wait import wait_until
@@ -23,11 +25,7 @@ def send(client, commands):
             raise RuntimeError(f"{command[:2]}: {reply}")
 
 
-def make(args, engine, ending):
-    target = paths.ROOT / "tests" / "golden" / args.version / f"{engine}-{ending}"
-    if target.exists():
-        print(f"{target} is there already; a golden directory never changes")
-        return 1
+def make(args, target, engine, ending):
     server = Server({"raft.log-engine": engine, "raft.fsync": "always", "raft.snapshot-bytes": "1mb"},
                     binary=args.server)
     with server:
@@ -36,25 +34,38 @@ def make(args, engine, ending):
             send(client, [("BGSAVE",)])
             wait_until("the checkpoint is done", lambda: "rdb_bgsave_in_progress:0" in
                        client.command("INFO", "persistence").decode())
-            send(client, golden_data.behind_checkpoint())
+            send(client, golden_data.after_checkpoint())
             seen = golden_data.observe(client)
         server.stop() if ending == "clean" else server.kill()
         # Text logs and option dumps are not part of the format.
         shutil.copytree(server.folder, target / "data", ignore=shutil.ignore_patterns(
             "LOG", "LOG.old*", "OPTIONS-*", "LOCK", "kiwi.lock"))
         (target / "expected.json").write_text(json.dumps(seen, indent=1) + "\n")
-    size = sum(f.stat().st_size for f in target.rglob("*") if f.is_file())
-    print(f"{target.relative_to(paths.ROOT)}: {size >> 10} KiB")
-    return 0
+
+
+def save(args, target):
+    target.mkdir()
+    with Server(binary=args.server) as server, server.client() as client:
+        for commands in (golden_data.before_checkpoint(), golden_data.after_checkpoint()):
+            send(client, commands)
+            succeeded(ctl("archive", target / "archive", "--once", node=server))
+        succeeded(ctl("backup", target / "backup", node=server))
+        (target / "expected.json").write_text(json.dumps(golden_data.observe(client), indent=1) + "\n")
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--server", default=str(paths.kiwi_server()))
-    parser.add_argument("--version", required=True, help="the version that writes it, such as 0.1.0")
+    parser.add_argument("--version", required=True, help="the version that writes it, such as 0.9.0")
     args = parser.parse_args()
-    return max(make(args, engine, ending) for engine in LOG_ENGINES
-               for ending in ("clean", "killed"))
+    folder = paths.ROOT / "tests" / "golden" / args.version
+    if folder.exists():
+        return f"{folder} exists already, and golden files never change"
+    for engine in LOG_ENGINES:
+        for ending in ("clean", "killed"):
+            make(args, folder / f"{engine}-{ending}", engine, ending)
+    save(args, folder / "saved")
+    return 0
 
 
 if __name__ == "__main__":

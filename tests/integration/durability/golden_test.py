@@ -1,4 +1,4 @@
-"""Every data directory of an earlier version opens, has the same data, and accepts writes."""
+"""The data directories, backups and archives of every release open, have the same data, and accept writes."""
 import json
 import shutil
 
@@ -8,7 +8,23 @@ import golden_data
 from testing import paths
 from testing.server import Server
 
-GOLDEN = sorted(path.parent for path in paths.ROOT.glob("tests/golden/*/*/expected.json"))
+GOLDEN = sorted(path.parent for path in paths.ROOT.glob("tests/golden/*/*/data"))
+VERSIONS = sorted(path.name for path in paths.ROOT.glob("tests/golden/*"))
+
+
+def assert_has(client, expected):
+    seen = golden_data.observe(client)
+    different = {k: (v, seen.get(k)) for k, v in expected.items() if seen.get(k) != v}
+    assert not different, f"differs (expected, found): {different}"
+    assert client.command("SET", "written by", "a later build") == "OK"
+
+
+@pytest.mark.parametrize("source", ["backup", "archive"])
+@pytest.mark.parametrize("version", VERSIONS)
+def test_a_golden_backup_or_archive_restores(version, source):
+    saved = paths.ROOT / "tests" / "golden" / version / "saved"
+    with Server({"restore-from": saved / source}) as server, server.client() as client:
+        assert_has(client, json.loads((saved / "expected.json").read_text()))
 
 
 @pytest.mark.parametrize("golden", GOLDEN, ids=lambda path: f"{path.parent.name}-{path.name}")
@@ -20,10 +36,7 @@ def test_a_golden_directory_opens_and_accepts_writes(tmp_path, golden):
     server = Server({"raft.log-engine": engine}, folder=folder)
     server.start()
     with server.client() as client:
-        seen = golden_data.observe(client)
-        different = {k: (v, seen.get(k)) for k, v in expected.items() if seen.get(k) != v}
-        assert not different, f"differs (expected, found): {different}"
-        assert client.command("SET", "written by", "a later build") == "OK"
+        assert_has(client, expected)
     server.stop()
     server.start()
     with server.client() as client:
