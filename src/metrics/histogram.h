@@ -1,5 +1,5 @@
-// Histograms of durations with log-linear buckets: each power of two is split into equal parts, so
-// that the error is bounded in proportion, and the number of buckets is fixed.
+// Histograms and maxima of durations. The buckets are log-linear: each power of two is split into
+// equal parts, which bounds both the relative error and the number of buckets.
 #pragma once
 
 #include <array>
@@ -13,8 +13,8 @@
 
 namespace kiwi::metrics {
 
-// Nanoseconds from 2^kFirst to 2^kLast, each power of two split into 2^kSub buckets; one more bucket
-// below and one above.
+// Covers 2^kFirst to 2^kLast nanoseconds with 2^kSub buckets for each power of two. Two further
+// buckets hold the shorter and the longer durations.
 template <int kSub, int kFirst, int kLast>
 struct LogLinear {
   static constexpr size_t kBuckets = (static_cast<size_t>(kLast - kFirst) << kSub) + 2;
@@ -26,7 +26,7 @@ struct LogLinear {
     const uint64_t part = (ns >> (shift - kSub)) & ((uint64_t{1} << kSub) - 1);
     return (static_cast<size_t>(shift - kFirst) << kSub) + part + 1;
   }
-  // Exclusive upper bound of a bucket's durations; of the last one, its lower bound.
+  // Returns the exclusive upper bound of a bucket. For the last bucket, returns its lower bound.
   static uint64_t UpperNs(size_t bucket) {
     if (bucket == 0) return uint64_t{1} << kFirst;
     if (bucket >= kBuckets - 1) return uint64_t{1} << kLast;
@@ -37,16 +37,16 @@ struct LogLinear {
   }
 };
 
-// About 1 us to 1 s, off by 6 % at most; 2.5 KiB. For percentiles.
+// For percentiles: about 1 us to 1 s, with an error of at most 6 %, in 2.5 KiB.
 using FineBuckets = LogLinear<4, 10, 30>;
-// About 1 us to 17 s, off by 25 % at most; 0.8 KiB. For what is kept often.
+// For numerous histograms: about 1 us to 17 s, with an error of at most 25 %, in 0.8 KiB.
 using CoarseBuckets = LogLinear<2, 10, 34>;
 
-// What one writer at a time records: a thread's own, or one that a lock hands on.
+// A histogram for one writer at a time. Any thread may read it through HistogramSum.
 template <typename Layout>
 class HistogramCell {
  public:
-  // n records of the same duration.
+  // Records the duration `n` times.
   void Record(uint64_t ns, uint64_t n = 1) {
     Bump(buckets_[Layout::BucketOf(ns)], n);
     Bump(sum_ns_, ns * n);
@@ -63,10 +63,10 @@ class HistogramSum {
  public:
   struct Bound {
     uint64_t upper_ns = 0;
-    uint64_t cumulative = 0;  // records below it
+    uint64_t cumulative = 0;  // Records below the bound.
   };
 
-  // Any thread.
+  // The cell may be written meanwhile.
   template <typename Layout>
   void Add(const HistogramCell<Layout>& cell) {
     upper_ns_ = &Layout::UpperNs;
@@ -78,14 +78,14 @@ class HistogramSum {
     }
     sum_ns_ += cell.sum_ns_.load(std::memory_order_relaxed);
   }
-  // Both of one layout, or one of them empty.
+  // Both sums must have the same layout, unless one is empty.
   void Add(const HistogramSum& other);
 
   uint64_t count() const { return count_; }
   uint64_t sum_ns() const { return sum_ns_; }
-  // The upper bound of the bucket in which this part (0 to 1) of the records is reached; 0: none.
+  // Returns the upper bound of the bucket that holds the quantile `part` (0 to 1), or 0 if empty.
   uint64_t QuantileNs(double part) const;
-  // At the powers of two, the last bucket left out: its upper bound is infinity.
+  // Returns the cumulative counts at the powers of two. The last bucket has no bound and is omitted.
   std::vector<Bound> PowersOfTwo() const;
 
  private:
@@ -93,6 +93,20 @@ class HistogramSum {
   std::vector<uint64_t> counts_;
   uint64_t count_ = 0;
   uint64_t sum_ns_ = 0;
+};
+
+// The largest value since the last Take. One thread at a time may call Note, and any thread Take.
+class Peak {
+ public:
+  void Note(int64_t value) {
+    if (value > value_.load(std::memory_order_relaxed)) {
+      value_.store(value, std::memory_order_relaxed);
+    }
+  }
+  int64_t Take() { return value_.exchange(0, std::memory_order_relaxed); }  // 0 if there was none.
+
+ private:
+  std::atomic<int64_t> value_{0};
 };
 
 }  // namespace kiwi::metrics

@@ -1,9 +1,8 @@
-// Blocks of metrics, one for each thread that records: a thread writes its own block only, so that
-// recording shares no cache line and takes no lock. Whoever reads sums all blocks.
+// Keeps one block of counters for each thread. A thread writes only its own block, so recording takes
+// no lock and shares no cache line. Readers sum all blocks.
 //
-// Threads come and go. The block of a thread that ends keeps its metrics and goes to the next new
-// thread, which adds to them: nothing is lost or counted twice, and there are never more blocks than
-// threads that have lived at the same time.
+// When a thread ends, its block keeps its counts and passes to the next new thread. So nothing is lost
+// or counted twice, and the number of blocks is the largest number of concurrent threads.
 #pragma once
 
 #include <atomic>
@@ -17,13 +16,13 @@
 
 namespace kiwi::metrics {
 
-// Of relaxed atomics with one writer: the thread that has the block.
+// Adds to a counter that has only one writer, without a locked instruction.
 inline void Bump(std::atomic<uint64_t>& value, uint64_t n) {
   value.store(value.load(std::memory_order_relaxed) + n, std::memory_order_relaxed);
 }
 
-// Thread-safe. Made for one instance per type of block and process: a thread remembers one, and one
-// that serves several in turn pays a lock for each change.
+// The class is thread-safe. A thread caches one block of each type, so it takes a lock whenever it
+// switches between two instances of the same type.
 template <typename Block>
 class ThreadBlocks {
  public:
@@ -33,18 +32,17 @@ class ThreadBlocks {
   ThreadBlocks(const ThreadBlocks&) = delete;
   ThreadBlocks& operator=(const ThreadBlocks&) = delete;
 
-  // The calling thread's block; a thread-local look-up. Valid until the thread ends, as long as this
-  // lives.
+  // Returns the calling thread's block, which is valid until the thread or this object ends.
   Block& Local() {
-    // Apart from the lease, whose destructor makes each access to it a call.
+    // Separate from the lease, whose destructor turns each thread-local access into a call.
     thread_local constinit Held held;
     if (held.id != id_) [[unlikely]]
       held = {id_, Lease::OfThread().Take(shared_)};
     return *held.block;
   }
 
-  // fn(const Block&) for each, those whose thread has ended included. A new thread's first record
-  // waits for it.
+  // Calls fn(const Block&) for all blocks, including those of ended threads. Meanwhile a new thread's
+  // first call of Local waits.
   template <typename Fn>
   void ForEach(Fn fn) const {
     MutexLock lock(shared_->mu);
@@ -57,7 +55,7 @@ class ThreadBlocks {
     const std::function<std::unique_ptr<Block>()> make;
     Mutex mu;
     std::vector<std::unique_ptr<Block>> blocks KIWI_GUARDED_BY(mu);
-    std::vector<Block*> idle KIWI_GUARDED_BY(mu);  // of threads that have ended
+    std::vector<Block*> idle KIWI_GUARDED_BY(mu);  // Blocks of ended threads.
   };
   struct Held {
     uint64_t id = 0;
@@ -65,7 +63,7 @@ class ThreadBlocks {
   };
   struct Lease {
     Block* block = nullptr;
-    std::shared_ptr<Shared> shared;  // outlives the instance while a thread has a block of it
+    std::shared_ptr<Shared> shared;  // Keeps the block alive after the instance is destroyed.
 
     static Lease& OfThread() {
       thread_local Lease lease;
@@ -97,7 +95,7 @@ class ThreadBlocks {
     return next.fetch_add(1);
   }
 
-  const uint64_t id_;  // tells instances apart that follow each other at one address
+  const uint64_t id_;  // Distinguishes instances that reuse an address.
   const std::shared_ptr<Shared> shared_;
 };
 

@@ -20,7 +20,6 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "metrics/histogram.h"
-#include "metrics/peak.h"
 #include "raft/core/message.h"
 #include "raft/core/ready.h"
 #include "raft/core/storage.h"
