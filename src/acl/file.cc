@@ -193,7 +193,7 @@ config::Rows UserRows(UserOptions& o) {
       Enum("network.acl-pubsub-default", Via<ToAllChannels>(&o.context.all_channels),
            "resetchannels", "allchannels|resetchannels", kRedis | kMutable,
            "Channels that a new ACL user may use."),
-      Int("network.acllog-max-len", &o.log_entries_max, "128", 0, kNoLimit, kRedis | kMutable,
+      Int("network.acllog-max-len", &o.log_entries_max, "128", 0, kUnbounded, kRedis | kMutable,
           "Maximum number of entries in ACL LOG."),
   };
 }

@@ -29,10 +29,11 @@ enum class LogFormat : uint8_t { kText, kJson };
 
 // The folders of src/; lines of other files count as "other".
 inline constexpr auto kLogModules = std::to_array<std::string_view>(
-    {"other",       "acl",     "base",     "client", "commands", "config",
-     "connection",  "ctl",     "datadir",  "fault",  "keyspace", "membership",
-     "metrics",     "net",     "protocol", "pubsub", "raft",     "rdb",
-     "replication", "request", "runtime",  "script", "server",   "storage"});
+    {"other",       "acl",      "backup",  "base",     "client",    "commands", "config",
+     "connection",  "ctl",      "datadir", "fault",    "identity",  "keyspace", "membership",
+     "memory",      "metrics",  "net",     "protocol", "pubsub",    "raft",     "rdb",
+     "replication", "request",  "runtime", "script",   "scripting", "sentinel", "server",
+     "shard",       "sharding", "stats",   "storage",  "tls"});
 using LogLevels = std::array<LogLevel, kLogModules.size()>;
 
 // Returns the index in kLogModules for a source file.

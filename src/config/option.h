@@ -3,7 +3,7 @@
 //
 //   config::Rows FeedRows(FeedOptions& o) {
 //     using namespace config;
-//     return {Int("network.repl-backlog-ttl", &o.backlog_ttl_s, "3600", 0, kNoLimit, kRedis | kMutable, "Help.")};
+//     return {Int("network.repl-backlog-ttl", &o.backlog_ttl_s, "3600", 0, kUnbounded, kRedis | kMutable, "Help.")};
 //   }
 //
 // The files, the environment, the command line, CONFIG and the reference all follow from the rows. This header needs
@@ -51,7 +51,7 @@ enum OptionFlag : uint16_t {
   kRestricted = 256,  // Redis allows more values. The error about them quotes the help.
 };
 
-inline constexpr int64_t kNoLimit = std::numeric_limits<int64_t>::max();
+inline constexpr int64_t kUnbounded = std::numeric_limits<int64_t>::max();
 inline constexpr int64_t kIntMax = std::numeric_limits<int32_t>::max();
 inline constexpr int64_t kUint32Max = std::numeric_limits<uint32_t>::max();
 inline constexpr int64_t kKiB = 1024;
@@ -137,7 +137,7 @@ struct OptionSpec {
   std::string_view fallback = {};  // The default, as written in a file.
   unsigned flags = 0;
   int64_t min = 0;
-  int64_t max = kNoLimit;
+  int64_t max = kUnbounded;
   std::string_view choices = {};                 // Separated by '|'.
   std::string_view (*more_choices)() = nullptr;  // Choices that depend on the build.
   std::string_view alias = {};                   // An older name, with its section if that differs.

@@ -57,7 +57,7 @@ Result<Value> ParseInt(const OptionSpec& row, const std::string& word) {
 
 Result<Value> ParseBytes(const OptionSpec& row, const std::string& word) {
   uint64_t bytes = 0;
-  if (!ParseMemorySize(word, &bytes) || bytes > static_cast<uint64_t>(kNoLimit)) {
+  if (!ParseMemorySize(word, &bytes) || bytes > static_cast<uint64_t>(kUnbounded)) {
     return Bad("argument must be a memory value");
   }
   Value value;
@@ -368,7 +368,7 @@ bool HasName(const OptionSpec& row, std::string_view name) {
 }
 
 std::string Range(const OptionSpec& row, std::string_view what) {
-  if (row.max == kNoLimit) return fmt::format("{} of at least {}", what, row.min);
+  if (row.max == kUnbounded) return fmt::format("{} of at least {}", what, row.min);
   return fmt::format("{} from {} to {}", what, row.min, row.max);
 }
 

@@ -98,7 +98,7 @@ config::Rows ClientRows(ClientOptions& o) {
       Int("network.timeout", &o.timeout_s, "0", 0, kIntMax, kRedis | kMutable,
           "Close clients that are idle for this many seconds; 0: never."),
       Bytes(
-          "network.client-query-buffer-limit", &o.query_buffer_limit, "1gb", kMiB, kNoLimit,
+          "network.client-query-buffer-limit", &o.query_buffer_limit, "1gb", kMiB, kUnbounded,
           kRedis | kMutable,
           "Close a client whose incomplete request and commands queued for EXEC exceed this size. "
           "It also limits how much is read ahead from a client that does not read its replies."),
@@ -106,7 +106,8 @@ config::Rows ClientRows(ClientOptions& o) {
           "normal 0 0 0 slave 256mb 64mb 60 pubsub 32mb 8mb 60", kRedis | kMutable,
           "Close clients with too many unsent replies. For each class (normal, replica, pubsub): "
           "hard limit, soft limit, and seconds allowed above the soft limit; 0: no limit."),
-      Bytes("network.reply-backlog-bytes", &o.reply_backlog_bytes, "1mb", 1024, kNoLimit, kMutable,
+      Bytes("network.reply-backlog-bytes", &o.reply_backlog_bytes, "1mb", 1024, kUnbounded,
+            kMutable,
             "Stop executing commands of a connection while it has more unsent replies than this."),
       Enum("network.unknown-outcome", &o.reports_unknown, "close", "close|error", kMutable,
            "What a client sees if this node cannot find out whether its write took effect. close: "

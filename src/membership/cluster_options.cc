@@ -307,7 +307,7 @@ std::vector<std::string> NodeSet::Hosts() const {
 config::Rows MemberRows(MemberOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
-      Int("raft.node-id", &o.id, "1", 1, kNoLimit, kBasic,
+      Int("raft.node-id", &o.id, "1", 1, kUnbounded, kBasic,
           "Number of this node in its cluster, above 0. Never give it to another node later."),
       Text("raft.bind", &o.bind, "127.0.0.1", kBasic,
            "Address that the other nodes of the cluster connect to. An address that other machines "
@@ -343,7 +343,7 @@ config::Rows MemberRows(MemberOptions& o) {
            "File with the number of nodes of raft.host-pattern, at least 3. The server reads it "
            "every second. The leader admits no node with this number or a higher one, and removes "
            "such members once they have stopped."),
-      Int("raft.feature-level-max", &o.feature_level_max, "0", 0, kNoLimit, 0,
+      Int("raft.feature-level-max", &o.feature_level_max, "0", 0, kUnbounded, 0,
           "This node acts as a build that supports only this feature level, so that the cluster "
           "can return to the older version after an upgrade. 0: the level of this build."),
       Int("raft.replication-factor", &o.voters_max, "0", 0, 1000, 0,
@@ -380,7 +380,7 @@ config::Rows MemberRows(MemberOptions& o) {
       Text("network.availability-zone", {}, "", kRedis | kMutable,
            "Zone that INFO and HELLO report, for clients that prefer to read from a node in their "
            "own zone."),
-      Bytes("raft.snapshot-bytes-per-second", &o.snapshot_bytes_per_second, "64mb", 0, kNoLimit,
+      Bytes("raft.snapshot-bytes-per-second", &o.snapshot_bytes_per_second, "64mb", 0, kUnbounded,
             kMutable, "Maximum rate at which snapshots are sent to other nodes; 0: no limit."),
       Int("raft.checksum-interval-ms", &o.checksum_interval_ms, "1000", 0, 3'600'000, kMutable,
           "While this node leads, it logs its checksum this long after a write, and all nodes "

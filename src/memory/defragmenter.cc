@@ -85,7 +85,7 @@ config::Rows DefragmenterRows(Defragmenter::Options& o) {
       Bool("storage.activedefrag", &o.enabled, "no", kRedis | kMutable,
            "Moves keys and small values out of sparse pages, so that memory goes back to the "
            "system after deletions."),
-      Bytes("storage.active-defrag-ignore-bytes", &o.ignore_bytes, "100mb", 1, kNoLimit,
+      Bytes("storage.active-defrag-ignore-bytes", &o.ignore_bytes, "100mb", 1, kUnbounded,
             kRedis | kMutable, "Wasted memory below which activedefrag does nothing."),
       Int("storage.active-defrag-threshold-lower", &o.threshold_lower, "10", 0, 1000,
           kRedis | kMutable,

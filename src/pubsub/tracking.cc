@@ -286,7 +286,7 @@ void ClientTracking::UpdateRecord() {
 config::Rows TrackingRows(size_t& max_keys) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
-      Int("network.tracking-table-max-keys", &max_keys, "1000000", 0, kNoLimit, kRedis | kMutable,
+      Int("network.tracking-table-max-keys", &max_keys, "1000000", 0, kUnbounded, kRedis | kMutable,
           "Maximum number of keys that the server remembers for CLIENT TRACKING; 0: no limit. "
           "Clients are told that a key has changed when it is forgotten."),
   };

@@ -337,10 +337,10 @@ config::Rows FeedRows(FeedOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
       Bytes(
-          "network.repl-backlog-size", &o.backlog_bytes, "1mb", 1, kNoLimit, kRedis | kMutable,
+          "network.repl-backlog-size", &o.backlog_bytes, "1mb", 1, kUnbounded, kRedis | kMutable,
           "Keep so much of what clients that replicate from this node have received, for those "
           "whose connection breaks; at least 16 KB. One that has missed more gets all data again."),
-      Int("network.repl-backlog-ttl", &o.backlog_ttl_s, "3600", 0, kNoLimit, kRedis | kMutable,
+      Int("network.repl-backlog-ttl", &o.backlog_ttl_s, "3600", 0, kUnbounded, kRedis | kMutable,
           "Free this memory when no client has replicated from this node for so many seconds; 0: "
           "never. It is freed earlier if all of them have missed more than it holds."),
       Int("network.repl-ping-replica-period", &o.ping_period_s, "10", 1, kIntMax, kRedis | kMutable,

@@ -911,11 +911,12 @@ config::Rows EngineRows(EngineOptions& o) {
       Text("raft.log-dir", &o.log_dir, "", 0,
            "Folder of the Raft log, for example on another disk; empty: log under storage.dir. The "
            "server refuses to start if existing data have no log there."),
-      Bytes("raft.log-cache-bytes", &o.log_cache_bytes, kFromField, 64 * kKiB, kNoLimit, 0,
+      Bytes("raft.log-cache-bytes", &o.log_cache_bytes, kFromField, 64 * kKiB, kUnbounded, 0,
             "Memory for the newest entries of the log."),
-      Bytes("raft.log-write-buffer-bytes", &o.log_buffer_bytes, "64mb", kMiB, kNoLimit, 0,
+      Bytes("raft.log-write-buffer-bytes", &o.log_buffer_bytes, "64mb", kMiB, kUnbounded, 0,
             "Memory that the log engines rocksdb and leveldb use to buffer writes."),
-      Bytes("storage.scrub-bytes-per-second", &o.scrub.bytes_per_second, kFromField, 0, kNoLimit, 0,
+      Bytes("storage.scrub-bytes-per-second", &o.scrub.bytes_per_second, kFromField, 0, kUnbounded,
+            0,
             "Rate at which the log and the checkpoint are read in the background to find damage; "
             "0: never."),
       Int("storage.scrub-interval-ms", &o.scrub.interval_ms, kFromField, 100, 2592000000, 0,

@@ -86,7 +86,7 @@ std::string ScriptWatch::Kill(bool functions) {
 config::Rows WatchRows(int64_t& threshold_ms) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
-      Int("compat.busy-reply-threshold", &threshold_ms, "5000", 0, kNoLimit, kRedis | kMutable,
+      Int("compat.busy-reply-threshold", &threshold_ms, "5000", 0, kUnbounded, kRedis | kMutable,
           "While a script runs for longer than this many milliseconds, clients are answered BUSY "
           "and may call SCRIPT KILL. 0: never.",
           "lua-time-limit"),

@@ -191,7 +191,7 @@ config::Rows ShardRows(ShardOptions& o) {
       Int("shard.rest-ms", &o.policy.rest_ms, kFromField, 100, 86400000, kMutable,
           "Milliseconds for which the balancer leaves a shard alone after an action. Each failure "
           "doubles it, up to 64 times. Only the value on the first shard's leader counts."),
-      Bytes("shard.migration-bytes", &o.policy.migration_bytes, kFromField, 64 * kKiB, kNoLimit,
+      Bytes("shard.migration-bytes", &o.policy.migration_bytes, kFromField, 64 * kKiB, kUnbounded,
             kMutable,
             "Maximum size of a migration that the balancer plans, unless it has only one slot. "
             "Only the value on the first shard's leader counts."),

@@ -34,25 +34,25 @@ void ToEndpointTls(const config::Value& value, MetricsOptions* options) {
 config::Rows RecordingRows(RecordingOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
-      Int("log.slowlog-log-slower-than", &o.thresholds.slow_us, "10000", -1, kNoLimit,
+      Int("log.slowlog-log-slower-than", &o.thresholds.slow_us, "10000", -1, kUnbounded,
           kRedis | kMutable,
           "Record commands in the slow log that run longer than this many microseconds; 0: all; "
           "-1: none.",
           "commandlog-execution-slower-than"),
-      Int("log.slowlog-max-len", &o.slow_entries_max, "128", 0, kNoLimit, kRedis | kMutable,
+      Int("log.slowlog-max-len", &o.slow_entries_max, "128", 0, kUnbounded, kRedis | kMutable,
           "Maximum number of entries in the slow log.", "commandlog-slow-execution-max-len"),
       Int("log.commandlog-request-larger-than", &o.thresholds.request_bytes, "1048576", -1,
-          kNoLimit, kRedis | kMutable,
+          kUnbounded, kRedis | kMutable,
           "Record requests of at least this many bytes in COMMANDLOG; 0: all; -1: none."),
-      Int("log.commandlog-large-request-max-len", &o.request_entries_max, "128", 0, kNoLimit,
+      Int("log.commandlog-large-request-max-len", &o.request_entries_max, "128", 0, kUnbounded,
           kRedis | kMutable, "Maximum number of large requests in COMMANDLOG."),
-      Int("log.commandlog-reply-larger-than", &o.thresholds.reply_bytes, "1048576", -1, kNoLimit,
+      Int("log.commandlog-reply-larger-than", &o.thresholds.reply_bytes, "1048576", -1, kUnbounded,
           kRedis | kMutable,
           "Record commands with replies of at least this many bytes in COMMANDLOG; 0: all; -1: "
           "none."),
-      Int("log.commandlog-large-reply-max-len", &o.reply_entries_max, "128", 0, kNoLimit,
+      Int("log.commandlog-large-reply-max-len", &o.reply_entries_max, "128", 0, kUnbounded,
           kRedis | kMutable, "Maximum number of commands with large replies in COMMANDLOG."),
-      Int("log.latency-monitor-threshold", &o.thresholds.latency_ms, "0", 0, kNoLimit,
+      Int("log.latency-monitor-threshold", &o.thresholds.latency_ms, "0", 0, kUnbounded,
           kRedis | kMutable,
           "Record events in the latency monitor that take at least this many milliseconds; 0: "
           "off."),

@@ -24,7 +24,7 @@ config::Rows NodeRows(NodeOptions& o) {
       Int("raft.leader-wait-ms", &o.leader_wait_ms, kFromField, 0, 600000, 0,
           "Milliseconds that requests wait for a leader before they are answered -LOADING. A write "
           "whose leader was lost waits twice as long for its outcome."),
-      Bytes("raft.snapshot-bytes", &o.checkpoints.growth_bytes, kFromField, 64 * kKiB, kNoLimit,
+      Bytes("raft.snapshot-bytes", &o.checkpoints.growth_bytes, kFromField, 64 * kKiB, kUnbounded,
             kMutable,
             "Write a checkpoint when the log has grown by at least this much. The log before the "
             "checkpoint is then deleted.")
@@ -32,9 +32,9 @@ config::Rows NodeRows(NodeOptions& o) {
       Int("raft.snapshot-percent", &o.checkpoints.growth_percent, kFromField, 0, 10000, kMutable,
           "Write a checkpoint only when the log has grown by this percentage of the data's memory. "
           "Higher values write less to the disk, but a restart after a crash takes longer."),
-      Int("raft.snapshot-entries", &o.checkpoints.entries, kFromField, 0, kNoLimit, 0,
+      Int("raft.snapshot-entries", &o.checkpoints.entries, kFromField, 0, kUnbounded, 0,
           "Write a checkpoint after this many entries, whatever their size; 0: never. For tests."),
-      Bytes("raft.log-max-bytes", &o.checkpoints.log_max_bytes, kFromField, kMiB, kNoLimit,
+      Bytes("raft.log-max-bytes", &o.checkpoints.log_max_bytes, kFromField, kMiB, kUnbounded,
             kMutable,
             "Maximum size of the log, at least two entries and four times the growth that triggers "
             "a checkpoint. Writes slow down if a checkpoint would not finish before that size. "
@@ -44,13 +44,14 @@ config::Rows NodeRows(NodeOptions& o) {
             "Maximum size of an entry that combines several commands. A larger command gets an "
             "entry of its own.")
           .AtMost("raft.log-max-bytes"),
-      Bytes("raft.max-uncommitted-bytes", &o.core.max_uncommitted_bytes, kFromField, kMiB, kNoLimit,
-            0, "Maximum size of proposed writes that are not committed yet. Further writes wait."),
+      Bytes("raft.max-uncommitted-bytes", &o.core.max_uncommitted_bytes, kFromField, kMiB,
+            kUnbounded, 0,
+            "Maximum size of proposed writes that are not committed yet. Further writes wait."),
       Int("raft.storage-retry-ms", &o.storage_retry_ms, kFromField, 10, 60000, 0,
           "Milliseconds between attempts to write the log again after its disk failed or was "
           "full."),
       Bytes("storage.checkpoint-bytes-per-second", &o.checkpoints.bytes_per_second, "64mb", 0,
-            kNoLimit, kMutable,
+            kUnbounded, kMutable,
             "Rate at which a checkpoint saves the data, so that the log can still use the disk; 0: "
             "no limit. A checkpoint goes faster while the log grows quickly."),
   };
