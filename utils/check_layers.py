@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Checks every #include "folder/..." under src/ against utils/layers.txt, and that the modules of some folders do
-not include each other in a cycle.
+"""Checks every #include "folder/..." under src/ against utils/layers.txt, and that neither the top folders nor
+the modules of some folders include each other in a cycle.
 
 Prints one line for each include that the table does not allow, and for each cycle; exits 1 if there is any.
 """
@@ -71,6 +71,7 @@ def check(root=ROOT):
     layers = read_layers(root / "utils" / "layers.txt")
     problems = []
     src = root / "src"
+    tops = {}
     for path in sorted(src.rglob("*")):
         if path.suffix not in (".cc", ".h"):
             continue
@@ -84,6 +85,7 @@ def check(root=ROOT):
             if not match:
                 continue
             where = f"src/{name}:{number}"
+            tops.setdefault(name.split("/")[0], set()).add(match[1].split("/")[0])
             target = layer_of(match[1], layers)
             if target is None:
                 problems.append(f'{where}: "{match[1]}" names no folder of utils/layers.txt')
@@ -92,6 +94,8 @@ def check(root=ROOT):
             elif target not in (own, "base") and not any(
                     fnmatch.fnmatchcase(target, pattern) for pattern in layers[own]):
                 problems.append(f"{where}: {own} may not include {target} ({match[1]})")
+    if cycle := find_cycle(tops):
+        problems.append("src: folders include each other in a cycle: " + " -> ".join(cycle + cycle[:1]))
     for folder in WITHOUT_CYCLES:
         if cycle := find_cycle(read_modules(src / folder)):
             chain = " -> ".join(cycle + cycle[:1])

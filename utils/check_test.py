@@ -54,6 +54,11 @@ def test_a_cycle_of_modules_is_named(layer_problems):
     assert "b -> a -> b" in found
 
 
+def test_a_cycle_of_folders_is_named(layer_problems):
+    assert not layer_problems("request/a.h", "net/loop.h")
+    assert any("net -> request -> net" in found for found in layer_problems("net/b.cc", "request/a.h"))
+
+
 def test_unfinished_work_and_paths_of_a_machine_are_found():
     for bad in ("// TO" "DO: later", "see /ho" "me/somebody/notes"):
         assert check.HYGIENE.search(bad)
