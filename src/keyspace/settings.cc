@@ -51,12 +51,12 @@ constexpr Setting kAll[] = {
          "Maximum number of entries in a block of a stream; 0: no limit. Equal on all nodes.")},
     {&KeyspaceOptions::stream_idmp_duration,
      Int("storage.stream-idmp-duration", {}, kFromField, 1, 86400, kRedis | kMutable,
-         "Seconds for which XADD IDMP recognises a duplicate, unless XCFGSET says otherwise. Equal "
-         "on all nodes.")},
+         "Seconds for which XADD IDMP recognises a duplicate in a new stream. XCFGSET changes it "
+         "for one stream. Equal on all nodes.")},
     {&KeyspaceOptions::stream_idmp_maxsize,
      Int("storage.stream-idmp-maxsize", {}, kFromField, 1, 10000, kRedis | kMutable,
-         "Number of messages of each producer that XADD IDMP remembers, unless XCFGSET says "
-         "otherwise. Equal on all nodes.")},
+         "Number of messages of each producer that XADD IDMP remembers in a new stream. "
+         "XCFGSET changes it for one stream. Equal on all nodes.")},
     {&KeyspaceOptions::maxmemory,
      Bytes("storage.maxmemory", {}, kFromField, 0, kUnbounded, kRedis | kMutable | kBasic,
            "Memory limit: above it, commands that need more memory are refused; 0: no limit. Equal "

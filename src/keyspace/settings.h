@@ -74,7 +74,7 @@ struct KeyspaceOptions {
   // Limits of a stream's leaves, on which approximate trimming depends; 0: none.
   int64_t stream_node_max_bytes = 4096;
   int64_t stream_node_max_entries = 100;
-  // The limits that a stream gets when it first uses XADD IDMP.
+  // The limits of XADD IDMP that a new stream gets.
   int64_t stream_idmp_duration = 100;
   int64_t stream_idmp_maxsize = 100;
   int64_t maxmemory = 0;  // 0: no limit

@@ -129,8 +129,11 @@ void KeyspaceEvents::PublishFields(char event_class, std::string_view event, int
     Deliver(event_class, fmt::format("__subkeyevent@{}__:{}", db, event),
             fmt::format("{}:{}|{}", key.size(), key, list));
   }
-  // A line break in the key would make the channel's name ambiguous.
-  if ((wanted & EventClass('I')) != 0 && key.find('\n') == std::string_view::npos) {
+  // Each field's channel repeats the key, so a long key would multiply the command's work. A line break in the key
+  // would make the channel's name ambiguous.
+  constexpr size_t kItemKeyBytesMax = 1024;
+  if ((wanted & EventClass('I')) != 0 && key.size() <= kItemKeyBytesMax &&
+      key.find('\n') == std::string_view::npos) {
     for (const std::string_view field : fields) {
       Deliver(event_class, fmt::format("__subkeyspaceitem@{}__:{}\n{}", db, key, field), event);
     }

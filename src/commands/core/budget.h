@@ -72,6 +72,12 @@ class Budget {
 inline void Spend(Budget* budget, const Cost& cost) {
   if (budget != nullptr) budget->Spend(cost);
 }
+// Charges the conversion of a float from or to `text`, which may have 5,000 digits, and returns the text.
+template <typename Text>
+Text SpendOnFloat(Budget* budget, Text text) {
+  Spend(budget, {.work = 8 * static_cast<int64_t>(text.size())});
+  return text;
+}
 // Returns a copy of the unit's budget with the allowance added, for a handler that learns its cost
 // only while it reads its input.
 Budget BudgetWith(const Context& ctx, const Cost& allowance);

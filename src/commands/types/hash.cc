@@ -127,12 +127,12 @@ void Hincrbyfloat(Context& ctx) {
   HashWriter hash(ctx.db, ctx.args[1]);
   Extended value;
   const auto old = hash.Get(ctx.args[2]);
-  if (old && !Extended::Parse(*old, &value)) {
+  if (old && !Extended::Parse(SpendOnFloat(ctx.budget, *old), &value)) {
     return ctx.reply.Error("ERR hash value is not a float");
   }
   value = value + increment;
   if (!value.finite()) return ctx.reply.Error(kIncrementNan);
-  const std::string text = value.ToString();
+  const std::string text = SpendOnFloat(ctx.budget, value.ToString());
   hash.Set(ctx.args[2], text, keyspace::kKeepExpiry);
   ReportFields(ctx, ctx.args.subspan(2, 1));
   ctx.reply.Bulk(text);

@@ -160,12 +160,6 @@ void ApplyRemoval(Context& ctx, const StreamRemoval& removal, StreamWriter& stre
 constexpr std::string_view kLongProducer = "ERR producer ID must not exceed 1024 bytes";
 static_assert(StreamProducers::kNameBytesMax == 1024);
 
-StreamProducers::Limits DefaultLimits(const Context& ctx) {
-  const keyspace::KeyspaceOptions& options = ctx.keyspace.options();
-  return {static_cast<uint64_t>(options.stream_idmp_duration),
-          static_cast<uint64_t>(options.stream_idmp_maxsize)};
-}
-
 // Computes the idempotent id of IDMPAUTO as Redis does. The order of the pairs does not matter.
 std::string DigestOfFields(Args fields) {
   std::array<uint64_t, 2> sum = {};
@@ -197,9 +191,9 @@ void RemoveExpiredRecords(const Context& ctx, Stream& stream) {
   stream.ChangeProducers().RemoveExpired(ShownUnixMs(ctx, ctx.now_ms()), kRecordsPerWrite);
 }
 
-void RecordMessage(const Context& ctx, Stream& stream, std::string_view producer,
-                   std::string_view message, StreamId id) {
-  StreamProducers& producers = stream.ChangeProducers(DefaultLimits(ctx));
+void RecordMessage(Stream& stream, std::string_view producer, std::string_view message,
+                   StreamId id) {
+  StreamProducers& producers = stream.ChangeProducers();
   producers.Add(producer, message, id);
   ++producers.added;
 }
@@ -239,7 +233,7 @@ void Xcfgset(Context& ctx) {
     }
   }
   if (!parser.Check(ctx)) return;
-  const Limits before = old->producers() != nullptr ? old->producers()->limits : DefaultLimits(ctx);
+  const Limits before = old->producers() != nullptr ? old->producers()->limits : Limits();
   const Limits limits = {duration_s.value_or(before.duration_s), records.value_or(before.records)};
   if (limits != before) {
     const StreamWriter stream(ctx.db, ctx.args[1], StreamWriter::Of::kGroups);
@@ -270,7 +264,7 @@ void Xidmprecord(Context& ctx) {
   if (!known) {
     const StreamWriter stream(ctx.db, ctx.args[1], StreamWriter::Of::kGroups);
     RemoveExpiredRecords(ctx, *stream);
-    RecordMessage(ctx, *stream, producer, message, id);
+    RecordMessage(*stream, producer, message, id);
   }
   ctx.reply.Ok();
 }
@@ -428,7 +422,7 @@ bool XaddIgnoresGroups(Args args) {
 void AddEntry(Context& ctx, const AddArgs& options, StreamId id, Args fields) {
   StreamWriter stream(ctx.db, ctx.args[1]);
   RemoveExpiredRecords(ctx, *stream);
-  if (!options.producer.empty()) RecordMessage(ctx, *stream, options.producer, options.message, id);
+  if (!options.producer.empty()) RecordMessage(*stream, options.producer, options.message, id);
   stream->Add(id, fields, stream.options());
   const uint64_t untrimmed = stream->size();
   StreamRemoval removal;

@@ -8,8 +8,10 @@
 #include <algorithm>
 #include <optional>
 #include <string>
+#include <unordered_set>
 #include <vector>
 
+#include "base/hash.h"
 #include "base/thresholds.h"
 #include "commands/core/blocking.h"
 #include "commands/core/budget.h"
@@ -72,6 +74,12 @@ void ParseStreams(ArgParser& parser, ReadArgs* read) {
   read->ids = rest.subspan(rest.size() / 2);
   parser.Require(!read->grouped || read->group.data() != nullptr,
                  "ERR Missing GROUP option for XREADGROUP");
+  // Each mention of a key scans its pending entries, also in the probes that no budget limits.
+  if (read->claim_idle_ms) {
+    const std::unordered_set<std::string_view, StringHash> distinct(read->keys.begin(),
+                                                                    read->keys.end());
+    parser.Require(distinct.size() == read->keys.size(), "ERR CLAIM cannot read a key twice");
+  }
 }
 
 // Parses all arguments. Finds the keys even after an option with a wrong value.
@@ -257,7 +265,6 @@ struct StreamResult {
 std::vector<ClaimedEntry> ClaimIdle(Context& ctx, const ReadArgs& read, size_t i,
                                     const Stream& stream, StreamGroup& group,
                                     const SeenConsumer& seen) {
-  Spend(ctx.budget, {.work = static_cast<int64_t>(group.pending().size()) * kElementWork / 10});
   std::vector<ClaimedEntry> claimed;
   size_t released = 0;
   VisitClaimable(read, ctx.db, stream, [&](const PendingEntry& entry) {
@@ -329,6 +336,10 @@ std::vector<StreamId> DeliverAgain(Context& ctx, const ReadArgs& read, size_t i,
 
 StreamResult ReadGroup(Context& ctx, const ReadArgs& read, size_t i, StreamId after) {
   const Stream& before = StreamOf(*ctx.db.FindNoTouch(read.keys[i]));
+  if (read.claim_idle_ms) {
+    const auto pending = static_cast<int64_t>(before.FindGroup(read.group)->pending().size());
+    Spend(ctx.budget, {.work = pending * kElementWork / 2});
+  }
   if (!HasWork(read, ctx.db, before, after)) return {};
   StreamResult found{.any = HasEntries(read, ctx.db, before, after)};
   StreamWriter stream(ctx.db, read.keys[i], StreamWriter::Of::kGroups);
@@ -469,7 +480,7 @@ size_t GroupReaders(const Object& object, std::string_view queue) {
 int64_t MsUntilClaimable(Args args, const Db& db) {
   constexpr int64_t kIntervalMsMin = 100;
   const ReadArgs read = ParseRead(args, /*grouped=*/true);
-  if (!read.claim_idle_ms) return 0;
+  if (!read.claim_idle_ms || !read.error.empty()) return 0;
   int64_t wait_ms = *read.claim_idle_ms;  // For entries that are delivered from now on.
   for (const std::string_view key : read.keys) {
     const Object* const object = db.FindNoTouch(key);

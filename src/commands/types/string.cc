@@ -515,14 +515,15 @@ void Incrbyfloat(Context& ctx) {
   int64_t expire_at_ms = kNoExpiry;
   if (object != nullptr) {
     StringScratch scratch;
-    if (!Extended::Parse(StringBytes(*object, scratch), &value)) return ctx.reply.Error(kNotFloat);
+    if (!Extended::Parse(SpendOnFloat(ctx.budget, StringBytes(*object, scratch)), &value))
+      return ctx.reply.Error(kNotFloat);
     expire_at_ms = object->expire_at_ms();
   }
   Extended increment;
   if (!Extended::Parse(ctx.args[2], &increment)) return ctx.reply.Error(kNotFloat);
   value = value + increment;
   if (!value.finite()) return ctx.reply.Error(kIncrementNan);
-  const std::string text = value.ToString();
+  const std::string text = SpendOnFloat(ctx.budget, value.ToString());
   StringSet(ctx.db, ctx.args[1], text, expire_at_ms);
   ctx.reply.Bulk(text);
 }
@@ -572,9 +573,11 @@ struct FloatCounter {
   static bool Fits(const Number& number) { return number.finite(); }
   static bool Parse(std::string_view text, Number* number) { return Extended::Parse(text, number); }
   static void Store(Context& ctx, const Number& number, int64_t at_ms) {
-    StringSet(ctx.db, ctx.args[1], number.ToString(), at_ms);
+    StringSet(ctx.db, ctx.args[1], SpendOnFloat(ctx.budget, number.ToString()), at_ms);
   }
-  static void Reply(Context& ctx, const Number& number) { ctx.reply.DoubleText(number.ToString()); }
+  static void Reply(Context& ctx, const Number& number) {
+    ctx.reply.DoubleText(SpendOnFloat(ctx.budget, number.ToString()));
+  }
 };
 
 struct IncrexOptions {
@@ -663,7 +666,8 @@ void IncrementWithin(Context& ctx, ArgParser& parser, const IncrexOptions& optio
 
   StringScratch scratch;
   const Number old = ParseNumber<Counter>(
-      parser, object != nullptr ? StringBytes(*object, scratch) : "0", "value");
+      parser, object != nullptr ? SpendOnFloat(ctx.budget, StringBytes(*object, scratch)) : "0",
+      "value");
   parser.Require(Counter::Fits(old), "ERR value cannot be Infinity");
   if (!parser.Check(ctx)) return;
   const Number sum = old + increment;

@@ -52,7 +52,12 @@ StreamWriter::StreamWriter(Db& db, std::string_view key, Of changes) : edit_(db,
   if (changes == Of::kGroups) edit_.KeepUnwatched();
   KIWI_DCHECK(edit_.object() == nullptr || edit_.object()->type() == Type::kStream, "another type");
   if (edit_.object() == nullptr) {
-    PutStream(edit_, {});
+    // The stream keeps the limits of its creation, so its later writes depend on no setting.
+    const StreamProducers::Limits limits = {static_cast<uint64_t>(options().stream_idmp_duration),
+                                            static_cast<uint64_t>(options().stream_idmp_maxsize)};
+    Stream stream;
+    if (limits != StreamProducers::Limits()) stream.ChangeProducers(limits);
+    PutStream(edit_, std::move(stream));
   } else {
     edit_.Touch();
   }

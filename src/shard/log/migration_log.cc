@@ -227,11 +227,20 @@ bool IsRepeatable(const Command& command) {
 }
 
 uint32_t DigestOfSettings(const keyspace::KeyspaceOptions& options) {
+  using Options = keyspace::KeyspaceOptions;
+  // Every other setting counts, so that a new one is safe without a change here.
+  static constexpr int64_t Options::* kIrrelevant[] = {&Options::databases,
+                                                       &Options::maxmemory,
+                                                       &Options::maxmemory_policy,
+                                                       &Options::maxmemory_samples,
+                                                       &Options::lfu_log_factor,
+                                                       &Options::lfu_decay_time,
+                                                       &Options::notify_keyspace_events,
+                                                       &Options::apply_work_limit,
+                                                       &Options::apply_growth_limit};
   std::string bytes;
-  for (const int64_t setting : {options.zset_max_listpack_entries, options.zset_max_listpack_value,
-                                options.hll_sparse_max_bytes, options.stream_node_max_bytes,
-                                options.stream_node_max_entries, options.proto_max_bulk_len}) {
-    Put(&bytes, setting);
+  for (const keyspace::Setting& setting : keyspace::kSettings) {
+    if (std::ranges::count(kIrrelevant, setting.value) == 0) Put(&bytes, options.*setting.value);
   }
   return static_cast<uint32_t>(Checksum64(bytes));
 }

@@ -130,6 +130,37 @@ def test_idmpauto_recognises_a_message_that_redis_has_recorded(server):
     play(server, [("XADD s IDMPAUTO p * b 2 a 1", f"{FUTURE_MS}-1"), ("XLEN s", 2)])
 
 
+def test_a_stream_keeps_the_limits_of_its_creation(node):
+    play(node, [("XADD old 1 f v", "1-0"), ("CONFIG SET stream-idmp-maxsize 1", "OK"), ("XADD new 1 f v", "1-0")])
+    for key, length in ("old", 3), ("new", 4):
+        ok(node.command("RESTORE", key, 0, node.command("DUMP", key), "REPLACE"))
+        for message in "aba":
+            node.command("XADD", key, "IDMP", "p", message, "*", "f", "v")
+        assert node.command("XLEN", key) == length
+
+
+def test_the_scans_of_claim_are_bounded(node):
+    node.command("EVAL", "for i = 1, 5000 do redis.call('XADD', 's', i, 'f', 'v') end", 1, "s")
+    play(node, [("XGROUP CREATE s g 0", "OK"), ("XREADGROUP GROUP g c STREAMS s >", ...),
+                ("XREADGROUP GROUP g c CLAIM 1 STREAMS s s > >", "ERR CLAIM cannot read a key twice"),
+                ("CONFIG SET storage.apply-work-limit 2000000", "OK")])
+    loop = "for i = 1, 100 do redis.call('XREADGROUP', 'GROUP', 'g', 'c', unpack(ARGV)) end return 1"
+    assert node.command("EVAL", loop, 1, "s", "STREAMS", "s", ">") == 1
+    assert "apply-work-limit" in str(node.command("EVAL", loop, 1, "s", "CLAIM", 99999999, "STREAMS", "s", ">"))
+
+
+@pytest.mark.parametrize("line", ["INCREX n BYFLOAT {}", "INCRBYFLOAT n {}", "HINCRBYFLOAT n f {}"])
+def test_long_floats_cost_more_work(node, line):
+    ok(node.command("CONFIG", "SET", "storage.apply-work-limit", 500000))
+    loop = "for i = 1, 100 do redis.call(unpack(ARGV)) end return 1"
+    assert node.command("EVAL", loop, 1, "n", *line.format("1").split()) == 1
+    assert "apply-work-limit" in str(node.command("EVAL", loop, 1, "n", *line.format("1e4900").split()))
+
+
+def test_item_events_leave_out_long_keys(node):
+    assert events_of(node, "hI", [f"HSET {'k' * 1025} a 1", "HSET h a 1"]) == ["__subkeyspaceitem:h\na hset"]
+
+
 def test_records_expire(server):
     play(server, [("XADD s 1 f v", "1-0"), ("XCFGSET s IDMP-DURATION 1", "OK"), ("XADD s IDMP gone a * f v", ...)])
     first = server.command("XADD", "s", "IDMP", "p", "a", "*", "f", "v")
