@@ -188,8 +188,14 @@ bool SetNeedsNoDigest(Args args) {
   return args.size() < 5 || !SetOptions(args).comparison.value_or(Comparison()).of_digest;
 }
 
+// As in Redis, ACL checks the word GET even in a malformed call.
 uint16_t KeyFlagsOfSet(Args args) {
-  return SetOptions(args).get ? kKeyRW | kKeyAccess | kKeyUpdate : kKeyOW | kKeyUpdate;
+  const char* const operand = SetOptions(args).operand.data();
+  const bool gets =
+      args.size() > 3 && std::ranges::any_of(args.subspan(3), [operand](std::string_view arg) {
+        return arg.data() != operand && EqualsIgnoreCase(arg, "get");
+      });
+  return gets ? kKeyRW | kKeyAccess | kKeyUpdate : kKeyOW | kKeyUpdate;
 }
 
 // Replicas need absolute times, and may not know the comparisons.
