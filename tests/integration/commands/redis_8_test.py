@@ -146,7 +146,7 @@ def test_the_scans_of_claim_are_bounded(node):
                 ("CONFIG SET storage.apply-work-limit 2000000", "OK")])
     loop = "for i = 1, 100 do redis.call('XREADGROUP', 'GROUP', 'g', 'c', unpack(ARGV)) end return 1"
     assert node.command("EVAL", loop, 1, "s", "STREAMS", "s", ">") == 1
-    assert "apply-work-limit" in str(node.command("EVAL", loop, 1, "s", "CLAIM", 99999999, "STREAMS", "s", ">"))
+    assert "exceeded the limit" in str(node.command("EVAL", loop, 1, "s", "CLAIM", 99999999, "STREAMS", "s", ">"))
 
 
 @pytest.mark.parametrize("line", ["INCREX n BYFLOAT {}", "INCRBYFLOAT n {}", "HINCRBYFLOAT n f {}"])
@@ -154,7 +154,7 @@ def test_long_floats_cost_more_work(node, line):
     ok(node.command("CONFIG", "SET", "storage.apply-work-limit", 500000))
     loop = "for i = 1, 100 do redis.call(unpack(ARGV)) end return 1"
     assert node.command("EVAL", loop, 1, "n", *line.format("1").split()) == 1
-    assert "apply-work-limit" in str(node.command("EVAL", loop, 1, "n", *line.format("1e4900").split()))
+    assert "exceeded the limit" in str(node.command("EVAL", loop, 1, "n", *line.format("1e4900").split()))
 
 
 def test_item_events_leave_out_long_keys(node):

@@ -49,6 +49,7 @@ def save(args, target):
         for commands in (golden_data.before_checkpoint(), golden_data.after_checkpoint()):
             send(client, commands)
             succeeded(ctl("archive", target / "archive", "--once", node=server))
+        (target / "archive" / "kiwi.lock").unlink()
         succeeded(ctl("backup", target / "backup", node=server))
         (target / "expected.json").write_text(json.dumps(golden_data.observe(client), indent=1) + "\n")
 
