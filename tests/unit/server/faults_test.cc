@@ -10,7 +10,8 @@ class FaultTest : public ServerCommandTest {
   FaultTest() { server.view.faults = &faults; }
   kiwi::server::FaultOrder Last() const { return faults.List().back().order; }
 
-  kiwi::server::Faults faults{&clock, {.node = 2, .probability = 0.75, .amounts = {{"delay", 77}}}};
+  kiwi::server::Faults faults{&clock,
+                              {.node = 2, .probability_percent = 75, .amounts = {{"delay", 77}}}};
 };
 
 TEST_F(FaultTest, RefusedUnlessEnabledAtStartup) {
@@ -63,7 +64,7 @@ TEST_F(FaultTest, DiskFaultsNeedTheFileLayer) {
   EXPECT_EQ(Do("FAULT.DISK fail-sync 3"), "OK");
   EXPECT_EQ(Do("FAULT.DISK fail-sync often").substr(0, 4), "-ERR");
 
-  kiwi::server::Faults without_layer(&clock, {.node = 2, .fault_fs = false});
+  kiwi::server::Faults without_layer(&clock, {.node = 2, .file_layer = "no"});
   server.view.faults = &without_layer;
   const std::string needs =
       " needs fault.file-layer auto or yes in the configuration, and a restart";
