@@ -75,7 +75,8 @@ class Feed {
   virtual bool close() const = 0;
   // Returns true if the server has ended, and Kiwi has all that it is known to have sent.
   virtual bool source_ended() const = 0;
-  // Returns a counter that rises whenever the feed finds a write.
+  // Returns a counter that rises whenever the feed finds a write. Between two calls of CatchUpFully, it stays the
+  // same if keys have only expired.
   virtual uint64_t changes() const = 0;
 };
 

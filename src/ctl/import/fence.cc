@@ -11,7 +11,6 @@
 #include <vector>
 
 #include "base/mutex.h"
-#include "base/numbers.h"
 #include "base/process.h"
 #include "ctl/import/source.h"
 
@@ -28,16 +27,34 @@ constexpr uint64_t kFailoverDelayMs = uint64_t{24} * 3600 * 1000;
 constexpr uint64_t kDownAfterMsMin = 5000;
 
 uint64_t DownAfterMs(const client::Value& master) {
-  uint64_t ms = 0;
-  return ParseUint64(master["down-after-milliseconds"].text, &ms) ? ms : 0;
+  return static_cast<uint64_t>(master["down-after-milliseconds"].number());
+}
+
+// `entry` describes a server in a reply to SENTINEL.
+Address AddressOfEntry(const client::Value& entry) {
+  return {entry["ip"].text, static_cast<int>(entry["port"].number())};
+}
+
+// A line of the record has an address and an id. For a Sentinel, the master's name follows.
+std::string RecordLine(const Member& member, const std::string& master_name = {}) {
+  return member.address.ToString() + " " + member.identity.id + " " + master_name;
+}
+
+void KeepFirstError(Status* first, const Status& next) {
+  if (first->ok()) *first = next;
 }
 
 }  // namespace
 
-Status Sentinels::Find(const SourceAddress& master, size_t count) {
-  connect_ = master.connect;
+Sentinels::Sentinels(client::ConnectOptions source_login, StateFile* record, ImportReport* report)
+    : connect_(std::move(source_login)), record_(record), report_(report) {
   connect_.user.clear();
   connect_.password = ReadSecretVariable("KIWI_IMPORT_SENTINEL_AUTH");
+}
+
+Status Sentinels::Find(const SourceAddress& master, size_t count) {
+  if (CountProcesses() >= count) return {};
+  const size_t known = sentinels_.size();
   KIWI_ASSIGN_OR_RETURN(
       const MemberConnection listener,
       ConnectToMember({master.address, master.identity}, master.connect, kSentinelReplyMs));
@@ -47,7 +64,7 @@ Status Sentinels::Find(const SourceAddress& master, size_t count) {
     return {StatusCode::kInvalidArgument, "cannot find the Sentinels: " + subscribed.text};
   }
   const auto deadline = std::chrono::steady_clock::now() + kHelloPatience;
-  while (sentinels_.size() < count) {
+  while (CountProcesses() < count) {
     if (std::chrono::steady_clock::now() > deadline) {
       return {StatusCode::kUnavailable,
               "a Sentinel of the source does not announce itself; if an earlier cutover has "
@@ -61,10 +78,23 @@ Status Sentinels::Find(const SourceAddress& master, size_t count) {
       if (message.items.size() == 3) NoteHello(message.items[2].text);
     }
   }
-  for (const auto& [id, sentinel] : sentinels_) {
-    KIWI_RETURN_IF_ERROR(Visit(sentinel, [](auto&&...) { return Status(); }));
+  for (size_t i = known; i < sentinels_.size(); ++i) {
+    KIWI_RETURN_IF_ERROR(Visit(sentinels_[i], [](auto&&...) { return Status(); }));
   }
   return {};
+}
+
+void Sentinels::Add(const Member& member, const std::string& master_name) {
+  const auto is_same = [&](const Sentinel& known) {
+    return known.member.identity == member.identity && known.master_name == master_name;
+  };
+  if (std::ranges::none_of(sentinels_, is_same)) sentinels_.push_back({member, master_name});
+}
+
+size_t Sentinels::CountProcesses() const {
+  std::set<std::string> ids;
+  for (const Sentinel& sentinel : sentinels_) ids.insert(sentinel.member.identity.id);
+  return ids.size();
 }
 
 // A hello reads: host, port, id, epoch, and the master's name, host, port and epoch.
@@ -74,9 +104,29 @@ void Sentinels::NoteHello(const std::string& hello) {
   for (std::string field; std::getline(text, field, ',');) fields.push_back(field);
   if (fields.size() != 8) return;
   const Result<Address> address = ParseAddress(fields[0] + ":" + fields[1]);
-  if (!address.ok()) return;
-  sentinels_[fields[2]] = {.member = {*address, {ServerIdentity::Kind::kSentinel, fields[2]}},
-                           .master_name = fields[4]};
+  if (address.ok()) Add({*address, {ServerIdentity::Kind::kSentinel, fields[2]}}, fields[4]);
+}
+
+Status Sentinels::AddPeers(const Sentinel& sentinel, client::Client* client,
+                           const client::Value& master) {
+  KIWI_ASSIGN_OR_RETURN(
+      const Replies lists,
+      client->Commands({{"SENTINEL", "MASTERS"}, {"SENTINEL", "SENTINELS", sentinel.master_name}}));
+  for (const client::Value& list : lists) {
+    if (list.error) return {StatusCode::kInvalidArgument, list.text};
+  }
+  const std::string& run_id = master["runid"].text;
+  for (const client::Value& other : lists[0].items) {
+    if (AddressOfEntry(other) == AddressOfEntry(master) ||
+        (!run_id.empty() && other["runid"].text == run_id)) {
+      Add(sentinel.member, other["name"].text);
+    }
+  }
+  for (const client::Value& peer : lists[1].items) {
+    Add({AddressOfEntry(peer), {ServerIdentity::Kind::kSentinel, peer["runid"].text}},
+        sentinel.master_name);
+  }
+  return {};
 }
 
 Status Sentinels::Visit(const Sentinel& sentinel, const Visitor& visit) const {
@@ -95,25 +145,48 @@ Status Sentinels::Visit(const Sentinel& sentinel, const Visitor& visit) const {
 }
 
 Status Sentinels::VisitAll(const Visitor& visit) {
+  std::map<std::string, int64_t> quorums;  // By the master's name.
+  const Visitor explore = [&](const Sentinel& sentinel, client::Client* client,
+                              const client::Value& master) {
+    quorums[sentinel.master_name] = master["quorum"].number();
+    KIWI_RETURN_IF_ERROR(AddPeers(sentinel, client, master));
+    return visit(sentinel, client, master);
+  };
   Status first;
-  size_t gone = 0;
-  for (const auto& [id, sentinel] : sentinels_) {
-    const Status status = Visit(sentinel, visit);
-    if (status.code() == StatusCode::kNetwork && ++gone < sentinels_.size()) {
+  std::map<std::string, int64_t> away;
+  for (size_t next = 0; next < sentinels_.size();) {  // The list grows meanwhile.
+    const Sentinel& sentinel = sentinels_[next++];
+    const Status status = Visit(sentinel, explore);
+    if (status.code() == StatusCode::kNetwork || status.code() == StatusCode::kConfig) {
       report_->Warn(std::string(status.message()));
-    } else if (first.ok()) {
-      first = status;
+      ++away[sentinel.master_name];
+    } else {
+      KeepFirstError(&first, status);
     }
+  }
+  for (const auto& [name, count] : away) {
+    if (count < quorums[name]) continue;
+    KeepFirstError(&first, {StatusCode::kUnavailable,
+                            std::to_string(count) + " Sentinels of " + name +
+                                " are away, which is a quorum; start them, or run SENTINEL RESET " +
+                                "on the others if they are gone for good"});
   }
   return first;
 }
 
-Status Sentinels::Check(const std::string& run_id) {
-  return VisitAll([&run_id](const Sentinel& sentinel, client::Client*,
-                            const client::Value& master) -> Status {
+Status Sentinels::Check(const std::string& run_id, const std::set<std::string>& fenced) {
+  return VisitAll([&](const Sentinel& sentinel, client::Client* client,
+                      const client::Value& master) -> Status {
     if (master["runid"].text != run_id ||
         master["flags"].text.find("failover_in_progress") != std::string::npos) {
       return {StatusCode::kAborted, "a failover has begun; import from the new master"};
+    }
+    KIWI_ASSIGN_OR_RETURN(const client::Value replicas,
+                          client->Command({"SENTINEL", "REPLICAS", sentinel.master_name}));
+    for (const client::Value& replica : replicas.items) {
+      if (fenced.contains(replica["runid"].text)) continue;
+      report_->Warn("the replica " + AddressOfEntry(replica).ToString() +
+                    " is away and cannot be paused; keep it stopped");
     }
     if (DownAfterMs(master) >= kDownAfterMsMin) return {};
     return {StatusCode::kInvalidArgument, "a pause could start a failover; run SENTINEL SET " +
@@ -124,17 +197,20 @@ Status Sentinels::Check(const std::string& run_id) {
 }
 
 Status Sentinels::DelayFailover(bool delay) {
-  return VisitAll([delay](const Sentinel& sentinel, client::Client* client,
-                          const client::Value& master) -> Status {
-    uint64_t ms = DownAfterMs(master);
-    if (ms > kFailoverDelayMs) ms -= kFailoverDelayMs;
-    if (delay) ms += kFailoverDelayMs;
-    KIWI_ASSIGN_OR_RETURN(const client::Value reply,
-                          client->Command({"SENTINEL", "SET", sentinel.master_name,
-                                           "down-after-milliseconds", std::to_string(ms)}));
-    if (!reply.error) return {};
-    return {StatusCode::kInvalidArgument, "SENTINEL SET fails: " + reply.text};
-  });
+  return VisitAll(
+      [&](const Sentinel& sentinel, client::Client* client, const client::Value& master) -> Status {
+        uint64_t ms = DownAfterMs(master);
+        if (ms > kFailoverDelayMs) ms -= kFailoverDelayMs;
+        if (delay) ms += kFailoverDelayMs;
+        const std::string line = RecordLine(sentinel.member, sentinel.master_name);
+        if (delay) record_->Add(line);
+        KIWI_ASSIGN_OR_RETURN(const client::Value reply,
+                              client->Command({"SENTINEL", "SET", sentinel.master_name,
+                                               "down-after-milliseconds", std::to_string(ms)}));
+        if (reply.error) return {StatusCode::kInvalidArgument, "SENTINEL SET fails: " + reply.text};
+        if (!delay) record_->Erase(line);
+        return {};
+      });
 }
 
 // --- SourceFence ---
@@ -146,32 +222,6 @@ using client::Value;
 constexpr auto kRenewPeriod = std::chrono::milliseconds(500);
 constexpr int64_t kCommitMs = int64_t{24} * 3600 * 1000;
 
-// Returns the value of `name` in a line such as "a=1 b=2", or an empty string.
-std::string NamedValue(const std::string& line, char separator, const std::string& name) {
-  std::istringstream fields(line);
-  for (std::string field; std::getline(fields, field, separator);) {
-    if (field.starts_with(name + "=")) return field.substr(name.size() + 1);
-  }
-  return {};
-}
-
-Address AddressOfFields(const std::string& host, const std::string& port) {
-  uint64_t number = 0;
-  return {host, ParseUint64(port, &number) ? static_cast<int>(number) : 0};
-}
-
-// Skips replicas without a port, such as imports: they serve no clients, and cannot be promoted.
-std::vector<Member> ListReplicas(const std::string& info) {
-  const ServerIdentity stream = {ServerIdentity::Kind::kStream, InfoField(info, "master_replid")};
-  std::vector<Member> replicas;
-  for (uint64_t i = 0; i < InfoNumber(info, "connected_slaves"); ++i) {
-    const std::string line = InfoField(info, "slave" + std::to_string(i));
-    Address address = AddressOfFields(NamedValue(line, ',', "ip"), NamedValue(line, ',', "port"));
-    if (address.port != 0) replicas.push_back({std::move(address), stream});
-  }
-  return replicas;
-}
-
 // A Sentinel has two connections. The subscribed one reveals it even while the other one is closed.
 bool IsSentinelConnection(const std::string& name) {
   return name.starts_with("sentinel-") && (name.ends_with("-cmd") || name.ends_with("-pubsub"));
@@ -181,10 +231,6 @@ bool IsSentinelConnection(const std::string& name) {
 std::string MemberKey(const Member& member) {
   const bool shared = member.identity.kind == ServerIdentity::Kind::kStream;
   return shared ? member.address.ToString() : member.identity.id;
-}
-
-void KeepFirstError(Status* first, const Status& next) {
-  if (first->ok()) *first = next;
 }
 
 }  // namespace
@@ -226,6 +272,7 @@ class SourceFence::Guard {
 
   const SourceAddress& address() const { return address_; }
   const std::string& run_id() const { return address_.identity.id; }
+  std::string record_line() const { return RecordLine({address_.address, address_.identity}); }
   bool streamed() const { return streamed_; }
   bool was_replica() const { return was_replica_; }
 
@@ -256,7 +303,7 @@ class SourceFence::Guard {
     while (!ending_) {
       ended_.WaitFor(mu_, kRenewPeriod);
       // state_ keeps an error, and Check repeats the renewal.
-      if (!ending_ && fence_->pause_ms_ != 0 && (stop == nullptr || !*stop)) (void)RenewLocked();
+      if (!ending_ && fence_->pause_ms_ != 0 && !*stop) (void)RenewLocked();
     }
   }
 
@@ -270,9 +317,7 @@ class SourceFence::Guard {
 
   Status RenewLocked() KIWI_REQUIRES(mu_) {
     state_.status = Pause();
-    if (!state_.status.ok()) return state_.status;
-    // A comparison works without the permission to list clients.
-    if (const Status read = ReadClients(); fence_->options_.whole) state_.status = read;
+    if (state_.status.ok()) state_.status = ReadClients();
     return state_.status;
   }
 
@@ -331,8 +376,12 @@ class SourceFence::Guard {
   std::thread thread_;
 };
 
-SourceFence::SourceFence(const Options& options, ImportReport* report)
-    : options_(options), report_(report), sentinels_(report) {}
+SourceFence::SourceFence(const SourceAddress& named, const Options& options, ImportReport* report)
+    : connect_(named.connect),
+      options_(options),
+      report_(report),
+      record_("fence-" + named.address.ToString(), report),
+      sentinels_(named.connect, &record_, report) {}
 
 SourceFence::~SourceFence() = default;
 
@@ -364,7 +413,13 @@ Status SourceFence::SurveySentinels() {
   KIWI_RETURN_IF_ERROR(master.Ask({"CLIENT", "KILL", "ID", std::to_string(INT64_MAX)}).status());
   KIWI_RETURN_IF_ERROR(sentinels_.Find(master.address(), count));
   KIWI_RETURN_IF_ERROR(sentinels_.DelayFailover(false));
-  return sentinels_.Check(master.run_id());
+  return CheckSentinels();
+}
+
+Status SourceFence::CheckSentinels() {
+  std::set<std::string> fenced;
+  for (const std::unique_ptr<Guard>& guard : guards_) fenced.insert(guard->run_id());
+  return sentinels_.Check(guards_.front()->run_id(), fenced);
 }
 
 Result<std::string> SourceFence::AddGuard(const SourceAddress& address, bool streamed) {
@@ -398,7 +453,7 @@ Result<std::vector<Member>> SourceFence::Neighbours(Guard* guard) {
       if (node.myself) run_ids_[node.id] = guard->run_id();
       members.push_back(node.AsMember(guard->address().connect.tls != nullptr));
     }
-  } else if (options_.whole && !options_.is_kiwi) {
+  } else if (!options_.is_kiwi) {
     members = ListReplicas(guard->info());
   }
   return members;
@@ -436,7 +491,10 @@ Status SourceFence::Renew() {
   for (size_t begin = 0; begin < guards_.size();) {
     // Finding servers takes longer than pausing them, so it comes second.
     const size_t end = guards_.size();
-    for (size_t i = begin; i < end; ++i) KeepFirstError(&first, guards_[i]->Renew());
+    for (size_t i = begin; i < end; ++i) {
+      if (pause_ms_ == kCommitMs) record_.Add(guards_[i]->record_line());
+      KeepFirstError(&first, guards_[i]->Renew());
+    }
     for (size_t i = begin; i < end; ++i) {
       if (guards_[i]->state().status.ok()) KeepFirstError(&first, AddNeighbours(guards_[i].get()));
     }
@@ -458,7 +516,7 @@ Status SourceFence::Check() {
               "a failover has changed the role of " + guard->address().address.ToString()};
     }
   }
-  return sentinels_.Check(guards_.front()->run_id());
+  return CheckSentinels();
 }
 
 Status SourceFence::Commit() {
@@ -469,14 +527,46 @@ Status SourceFence::Commit() {
 
 void SourceFence::Release() { pause_ms_ = 0; }
 
-Status SourceFence::Lift() {
+Status SourceFence::Recall(const std::string& line) {
+  std::string text;
+  std::string id;
+  std::string master_name;
+  std::istringstream(line) >> text >> id >> master_name;
+  KIWI_ASSIGN_OR_RETURN(const Address address, ParseAddress(text));
+  if (!master_name.empty()) {
+    sentinels_.Add({address, {ServerIdentity::Kind::kSentinel, id}}, master_name);
+    return {};
+  }
+  const Result<std::string> run_id =
+      AddGuard({address, connect_, {ServerIdentity::Kind::kProcess, id}}, /*streamed=*/false);
+  // A pause ends with its process.
+  if (run_id.status().code() == StatusCode::kConfig || NobodyListens(address)) {
+    report_->Warn(text + " has stopped or restarted since the cutover");
+    record_.Erase(line);
+    return {};
+  }
+  return run_id.status();
+}
+
+Status SourceFence::Undo() {
   Release();
   Status first;
+  for (const std::string& line : std::set(record_.lines())) KeepFirstError(&first, Recall(line));
   for (const std::unique_ptr<Guard>& guard : guards_) {
-    KeepFirstError(&first, guard->Ask({"CLIENT", "UNPAUSE"}).status());
+    const Status unpaused = guard->Ask({"CLIENT", "UNPAUSE"}).status();
+    KeepFirstError(&first, unpaused);
+    // The record may list the server under another of its addresses.
+    for (const std::string& line : std::set(record_.lines())) {
+      if (unpaused.ok() && line.find(guard->run_id()) != std::string::npos) record_.Erase(line);
+    }
+  }
+  if (!guards_.empty()) {  // Sentinels announce themselves only now.
+    const Guard& master = *guards_.front();
+    KeepFirstError(&first, sentinels_.Find(master.address(), master.sentinels().size()));
   }
   KeepFirstError(&first, sentinels_.DelayFailover(false));
-  return first;
+  if (!first.ok() || !recorded()) return first;
+  return {StatusCode::kNetwork, "cannot reach the servers that " + record_.path() + " lists"};
 }
 
 std::vector<SourceFence::ServerState> SourceFence::States() const {

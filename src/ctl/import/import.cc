@@ -204,6 +204,7 @@ class FileImport {
     }
     for (const std::string& file : files) KIWI_RETURN_IF_ERROR(Survey(file).WithContext(file));
     KIWI_RETURN_IF_ERROR(target_->Connect(""));
+    KIWI_RETURN_IF_ERROR(target_->CheckNotMigrated({}));
     KIWI_RETURN_IF_ERROR(CheckCommands());
     if (!options_.keep_going && report_->missing() > 0) return report_->StopUnlessKeepGoing();
     KIWI_RETURN_IF_ERROR(target_->Check(needs_));
@@ -328,7 +329,8 @@ Status RunImport(const ImportOptions& options, ImportTarget* target, ImportRepor
   }
   if (options.source.empty())
     return {StatusCode::kInvalidArgument, "name a source; see kiwi-ctl import --help"};
-  if (options.source.find("://") != std::string::npos) {
+  // A mistyped URL must not pass for a path, because errors would repeat its password.
+  if (options.source.find_first_of(":@") != std::string::npos && !storage::Exists(options.source)) {
     KIWI_ASSIGN_OR_RETURN(const SourceAddress address,
                           ParseSource(options.source, options.source_connect));
     return ImportServer(options, address, &import_signals, target, report, clock);
@@ -350,13 +352,11 @@ int Import(const ImportOptions& options, Clock* clock) {
   ImportTarget target(options, &import_signals.stop, &report, clock);
   const Status status = RunImport(options, &target, &report, clock);
   if (target.begun()) target.Summarize();
-  if (status.ok()) {
-    target.CloseJournal();
-    return report.missing() == 0 ? 0 : 1;
-  }
-  Fail((target.begun() || options.finish ? "the import is not complete: " : "Kiwi is unchanged: ") +
-       std::string(status.message()));
-  return status.code() == StatusCode::kAborted ? 2 : 1;
+  if (status.ok() && report.missing() > 0) return kExitFailed;
+  if (status.ok()) target.journal().Remove();
+  if (options.unpause) return ExitCode(status);
+  return ExitCode(status.WithContext(target.begun() || options.finish ? "the import is not complete"
+                                                                      : "Kiwi is unchanged"));
 }
 
 }  // namespace kiwi::ctl

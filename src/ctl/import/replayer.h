@@ -64,6 +64,7 @@ class Replayer {
   void Reset();
 
   bool in_transaction() const { return request_.commands > 0; }
+  uint64_t db() const { return db_; }
   uint64_t commands() const { return commands_; }
 
  private:

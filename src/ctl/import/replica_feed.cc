@@ -15,6 +15,7 @@
 #include "base/split_args.h"
 #include "base/text.h"
 #include "ctl/import/feed.h"
+#include "ctl/import/held_expiry.h"
 #include "ctl/output.h"
 #include "rdb/format/file_reader.h"
 
@@ -25,6 +26,7 @@ namespace {
 
 constexpr int kSilenceMs = 60'000;         // A master pings every ten seconds.
 constexpr int kKiwiSilenceMs = 3'600'000;  // Kiwi is silent while it writes the file.
+constexpr int kPollMs = 200;
 constexpr size_t kMarkBytes = 40;
 constexpr size_t kReadBytes = size_t{256} << 10;
 
@@ -47,9 +49,10 @@ std::vector<std::string> Words(const std::string& line) {
 // The replica's end of a replication link. All methods return kNetwork if the connection breaks.
 class ReplicationStream {
  public:
-  // `on_wait` runs about once a second while the master prepares its data.
-  ReplicationStream(SourceServer* server, std::function<void()> on_wait)
-      : server_(server), on_wait_(std::move(on_wait)) {}
+  // `on_wait` runs about once a second while the master prepares its data. *stop ends the wait for the data.
+  ReplicationStream(SourceServer* server, const std::atomic<bool>* stop,
+                    std::function<void()> on_wait)
+      : server_(server), stop_(stop), on_wait_(std::move(on_wait)) {}
 
   // Requests all data, which Read then returns as an RDB file. With `only_data`, no commands follow. Sets
   // *refusal instead if the server will never allow PSYNC.
@@ -80,12 +83,14 @@ class ReplicationStream {
   Result<std::string> SendPsync(const std::string& id, const std::string& offset);
 
   SourceServer* const server_;
+  const std::atomic<bool>* const stop_;
   const std::function<void()> on_wait_;
   std::unique_ptr<Client> client_;
   std::string received_;  // Not yet returned by Read.
   std::string end_mark_;  // Ends the file; empty if file_bytes_ is known.
   uint64_t file_bytes_ = 0;
   bool only_data_ = false;
+  bool file_ended_ = false;
   std::string replication_id_;
   uint64_t begin_ = 0;  // Replication offset of the first byte of commands_.
   CommandReader commands_;
@@ -161,17 +166,18 @@ Result<size_t> ReplicationStream::Read(char* out, size_t size) {
     received_.erase(0, n);
     return n;
   }
-  while (true) {
+  const int silence_ms = server_->is_kiwi() ? kKiwiSilenceMs : kSilenceMs;
+  for (int silent_ms = 0; silent_ms < silence_ms;) {
+    if (*stop_ && !file_ended_) return Status(StatusCode::kAborted, "stopped before all data came");
     KIWI_ASSIGN_OR_RETURN(const std::optional<size_t> n, client_->ReadSome(out, size));
     if (n) return *n;
-    pollfd ready = {fd(), POLLIN, 0};
-    if (poll(&ready, 1, server_->is_kiwi() ? kKiwiSilenceMs : kSilenceMs) == 0) {
-      return Status(StatusCode::kNetwork, "the source has stopped sending");
-    }
+    if (pollfd ready = {fd(), POLLIN, 0}; poll(&ready, 1, kPollMs) == 0) silent_ms += kPollMs;
   }
+  return Status(StatusCode::kNetwork, "the source has stopped sending");
 }
 
 Status ReplicationStream::EndFile(uint64_t file_bytes, std::string_view rest) {
+  file_ended_ = true;
   received_.insert(0, rest);
   if (end_mark_.empty() && file_bytes != file_bytes_) {
     return {StatusCode::kCorruption, "the source announced " + std::to_string(file_bytes_) +
@@ -265,7 +271,7 @@ class ReplicaFeed final : public Feed {
         pipeline_(&context.target->pipeline()),
         replayer_(context.replayer),
         clock_(context.clock),
-        stream_(context.server, context.keep_alive) {}
+        stream_(context.server, context.stop, context.keep_alive) {}
 
   Status Open(std::string* refusal) {
     return stream_.Synchronize(/*only_data=*/!context_.options->forwards_changes(), refusal);
@@ -274,17 +280,20 @@ class ReplicaFeed final : public Feed {
   Status Copy(FunctionRef<Status()> begin) override;
   Status Step(int64_t wait_ms) override;
   Status CatchUp() override;
-  Status CatchUpFully() override { return CatchUp(); }
+  Status CatchUpFully() override;
   Status ReportLateWrites() override;
   void KeepAlive() override { stream_.SendNewline(); }
 
   bool close() const override { return master_offset_ ? close_ : pipeline_->idle(); }
   bool source_ended() const override { return source_ended_; }
-  uint64_t changes() const override { return replayer_->commands(); }
+  uint64_t changes() const override { return changes_; }
 
  private:
   // Forwards the commands that have arrived, until the pipeline is full.
   Status ForwardAll();
+  Status CountChange(const Command& command);
+  // Returns true if the command deletes only keys or fields that are due. Call this before forwarding it.
+  Result<bool> IsExpiry(const Command& command);
   // Acknowledges the position to the source, and prints the lag.
   void Report();
   // Resumes a broken stream, or finds that the source has ended.
@@ -307,6 +316,8 @@ class ReplicaFeed final : public Feed {
   std::optional<uint64_t> master_offset_;  // The last one that the source has reported.
   bool close_ = false;
   bool source_ended_ = false;
+  bool quiet_ = false;  // No write has come since CatchUpFully.
+  uint64_t changes_ = 0;
   uint64_t settled_ = 0;  // The stream's offset when the pipeline was last idle.
   int64_t reported_ns_ = 0;
   int64_t second_ns_ = 0;
@@ -336,6 +347,7 @@ Status ReplicaFeed::CatchUp() {
   while (!source_ended_) {
     const uint64_t before = stream_.offset();
     KIWI_RETURN_IF_ERROR(Step(10));
+    if (goal.status().code() == StatusCode::kAborted) return goal.status();
     const int64_t now_ns = clock_->MonotonicNs();
     const bool lost = !goal.ok() && IsOutOfService(goal.status(), master_offset_.has_value());
     if (!lost && (stream_.offset() != before || !pipeline_->idle())) progress_ns = now_ns;
@@ -349,6 +361,12 @@ Status ReplicaFeed::CatchUp() {
     if (lost) goal = AskOffset();
   }
   return pipeline_->Flush();
+}
+
+Status ReplicaFeed::CatchUpFully() {
+  KIWI_RETURN_IF_ERROR(CatchUp());
+  quiet_ = true;
+  return {};
 }
 
 Status ReplicaFeed::Step(int64_t wait_ms) {
@@ -378,10 +396,41 @@ Status ReplicaFeed::ForwardAll() {
       KIWI_RETURN_IF_ERROR(pipeline_->Flush());
       stream_.Acknowledge(Position());
     } else {
+      KIWI_RETURN_IF_ERROR(CountChange(command));
       KIWI_RETURN_IF_ERROR(replayer_->Add(std::exchange(command, {}), stream_.offset()));
     }
   }
   return {};
+}
+
+// A source that is not paused sends a deletion for each expiry. Telling these from writes costs a round trip to
+// Kiwi, so the feed does it only while it has to prove that the source is quiet.
+Status ReplicaFeed::CountChange(const Command& command) {
+  if (!ChangesData(command)) return {};
+  if (quiet_) {
+    KIWI_ASSIGN_OR_RETURN(quiet_, IsExpiry(command));
+  }
+  if (!quiet_) ++changes_;
+  return {};
+}
+
+Result<bool> ReplicaFeed::IsExpiry(const Command& command) {
+  Command question;
+  if (command.size() == 2 &&
+      (EqualsLower(command[0], "del") || EqualsLower(command[0], "unlink"))) {
+    question = {"PEXPIRETIME", command[1]};
+  } else if (command.size() > 2 && EqualsLower(command[0], "hdel")) {
+    question = {"HPEXPIRETIME", command[1], "FIELDS", std::to_string(command.size() - 2)};
+    question.insert(question.end(), command.begin() + 2, command.end());
+  } else {
+    return false;
+  }
+  KIWI_ASSIGN_OR_RETURN(const Value reply, pipeline_->Ask(replayer_->db(), question));
+  const auto is_due = [this](const Value& time) {
+    return time.integer && time.number() != -1 &&
+           ReleasedTime(time.number()) <= clock_->WallMs() + kExpiryToleranceMs;
+  };
+  return reply.list ? std::ranges::all_of(reply.items, is_due) : is_due(reply);
 }
 
 Result<uint64_t> ReplicaFeed::AskOffset() {
@@ -393,8 +442,9 @@ Result<uint64_t> ReplicaFeed::AskOffset() {
 void ReplicaFeed::Report() {
   const uint64_t position = Position();
   stream_.Acknowledge(position);  // After a diskless transfer, the stream starts only now.
-  const bool was_close = std::exchange(close_, master_offset_ && position >= *master_offset_);
+  const bool reached = master_offset_ && position >= *master_offset_;
   const Result<uint64_t> offset = AskOffset();
+  const bool was_close = std::exchange(close_, reached && offset.ok());
   if (close_ == was_close && second_ns_ - reported_ns_ < kFeedReportNs) return;
   reported_ns_ = second_ns_;
   std::string line = context_.label + std::to_string(replayer_->commands()) + " commands followed";

@@ -50,14 +50,40 @@ constexpr uint64_t kLibrarySeed = UINT64_MAX;
 constexpr uint64_t kUserSeed = UINT64_MAX - 1;
 
 // Returns an empty path if the environment names no folder.
-std::string StateFolder() {
+std::string StatePath(const std::string& name) {
   const char* const state = std::getenv("XDG_STATE_HOME");
-  if (state != nullptr && *state != '\0') return std::string(state) + "/kiwi-ctl";
+  if (state != nullptr && *state != '\0') return std::string(state) + "/kiwi-ctl/" + name;
   const char* const home = std::getenv("HOME");
-  return home != nullptr && *home != '\0' ? std::string(home) + "/.local/state/kiwi-ctl" : "";
+  if (home == nullptr || *home == '\0') return {};
+  return std::string(home) + "/.local/state/kiwi-ctl/" + name;
 }
 
 }  // namespace
+
+StateFile::StateFile(const std::string& name, ImportReport* report)
+    : report_(report), path_(StatePath(name)) {
+  std::ifstream in(path_);
+  for (std::string line; std::getline(in, line);) lines_.insert(line);
+}
+
+void StateFile::Add(const std::string& line) {
+  if (lines_.insert(line).second) Write(line + "\n", std::ios::app);
+}
+
+void StateFile::Erase(const std::string& line) {
+  if (lines_.erase(line) == 0) return;
+  std::string text;
+  for (const std::string& kept : lines_) text += kept + "\n";
+  text.empty() ? (void)storage::RemoveAll(path_) : Write(text, std::ios::trunc);
+}
+
+void StateFile::Write(const std::string& text, std::ios::openmode mode) {
+  (void)storage::CreateDirectories(storage::ParentPath(path_));
+  if (std::ofstream(path_, mode) << text << std::flush) return;
+  report_->Warn(
+      "cannot record this import (see XDG_STATE_HOME), so a repeated one may undo newer writes, "
+      "and --unpause may miss servers");
+}
 
 ImportJournal::Id ImportJournal::KeyId(uint64_t db, std::string_view key) {
   return Hash64(key, db);
@@ -75,12 +101,10 @@ ImportJournal::Id ImportJournal::UserId(std::string_view name, std::span<const s
 
 void ImportJournal::Open(const std::string& fingerprint, bool resume, uint64_t expected_keys) {
   ids_left_ = expected_keys + kSpareIds;
-  if (const std::string folder = StateFolder(); !folder.empty()) {
-    (void)storage::CreateDirectories(folder);
-    path_ = folder + "/import-" + fingerprint;
-  }
+  path_ = StatePath("import-" + fingerprint);
+  (void)storage::CreateDirectories(storage::ParentPath(path_));
   resume ? Load() : Remove();
-  if (resumed()) PrintNote("continuing the import that " + path_ + " records");
+  if (!earlier_.empty()) PrintNote("continuing the import that " + path_ + " records");
   file_.open(path_, std::ios::binary | std::ios::app);
   Flush();
 }
@@ -115,18 +139,6 @@ void ImportJournal::Flush() {
   report_->Warn(
       "cannot record what has arrived (see XDG_STATE_HOME). If this import is interrupted, the "
       "next one brings back the keys that clients have deleted in Kiwi");
-}
-
-std::string ImportJournal::CutoverPath(const std::string& cluster_id) {
-  const std::string folder = StateFolder();
-  return folder.empty() ? "" : folder + "/cutover-" + cluster_id;
-}
-
-void ImportJournal::RecordCutover(const std::string& cluster_id) {
-  if (std::ofstream(CutoverPath(cluster_id))) return;
-  report_->Warn(
-      "cannot record the cutover (see XDG_STATE_HOME), so a later import with --flush --yes is "
-      "not refused");
 }
 
 void ImportJournal::Remove() { (void)storage::RemoveAll(path_); }

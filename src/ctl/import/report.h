@@ -1,4 +1,4 @@
-// Accounts for an import: the report lists what has not arrived, and the journal records what has.
+// Accounts for an import: the report lists what has not arrived, and local files tell later imports what has.
 #pragma once
 
 #include <cstdint>
@@ -38,6 +38,27 @@ class ImportReport {
   uint64_t missing_ = 0;
 };
 
+// A set of lines that outlasts the import, in a file beside the journal. The file exists only while it has lines.
+// I/O errors are warnings. Not thread-safe.
+class StateFile {
+ public:
+  // Reads the file.
+  StateFile(const std::string& name, ImportReport* report);
+
+  const std::string& path() const { return path_; }
+  const std::set<std::string>& lines() const { return lines_; }
+  // Appends to the file, so that several imports may add lines at the same time.
+  void Add(const std::string& line);
+  void Erase(const std::string& line);
+
+ private:
+  void Write(const std::string& text, std::ios::openmode mode);
+
+  ImportReport* const report_;
+  const std::string path_;
+  std::set<std::string> lines_;
+};
+
 // Records in a local file which keys, libraries and users have arrived (docs/decisions/067).
 //
 // A key that Kiwi lacks after an interrupted import either never arrived, or a client has deleted it. The next
@@ -55,8 +76,6 @@ class ImportJournal {
   // Opens the journal of the cluster with this ClusterFingerprint. If `resume` is false, it forgets earlier imports.
   // The file holds `expected_keys` ids and a fixed reserve.
   void Open(const std::string& fingerprint, bool resume, uint64_t expected_keys);
-  // Returns true if Open has found the record of an earlier import.
-  bool resumed() const { return !earlier_.empty(); }
   // Returns true if an earlier import has recorded `id`.
   bool Had(Id id) const;
   // Returns true if an earlier import has recorded the key, or has overflowed its journal.
@@ -66,12 +85,6 @@ class ImportJournal {
   void Flush();
   // Deletes the file.
   void Remove();
-
-  // Returns the path of the marker file that records a cutover to this cluster, or an empty string if the
-  // environment names no state folder.
-  static std::string CutoverPath(const std::string& cluster_id);
-  // Creates the marker file. Call this after Open.
-  void RecordCutover(const std::string& cluster_id);
 
  private:
   void Load();

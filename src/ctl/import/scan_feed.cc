@@ -143,7 +143,7 @@ class ScanFeed final : public Feed {
   // Repeats `attempt` while it fails with kNetwork, within the limits of feed.h.
   Status Retry(FunctionRef<Status()> attempt);
   // Returns a text that changes with every write, or an empty one if the server has no such counter. Fails if
-  // the server has restarted: it may be empty now, and a rescan would then empty Kiwi too.
+  // the server has restarted or lost its master: it may be empty now, and a rescan would then empty Kiwi too.
   Result<std::string> ReadWriteMark();
   // Passes all keys of the server to `visit`, a page at a time.
   Status ScanAll(FunctionRef<Status(uint64_t db, const Keys&)> visit);
@@ -239,6 +239,7 @@ Result<std::string> ScanFeed::ReadWriteMark() {
                   server_->address().address.ToString() +
                       " has restarted or failed over, so it may have taken writes that Kiwi lacks");
   }
+  KIWI_RETURN_IF_ERROR(server_->CheckLink(info.text));
   if (!field("kvrocks_version").empty()) return field("sequence");
   const std::string changes = field("rdb_changes_since_last_save");
   if (changes.empty() || server_->is_kiwi()) return std::string();

@@ -12,6 +12,7 @@
 #include <functional>
 #include <map>
 #include <memory>
+#include <nlohmann/json.hpp>
 #include <optional>
 #include <set>
 #include <string>
@@ -41,7 +42,9 @@ namespace {
 class Comparison {
  public:
   struct Options {
-    bool only_source = false;  // Kiwi should have no keys besides those of the source.
+    // Returns true if a key in Kiwi stems from the source, which must then have it too. If null, the
+    // comparison does not look at the keys that only Kiwi has.
+    std::function<bool(uint64_t db, const std::string& key)> is_imported;
     // With `durations`, the source is older than Redis 7.0 and also replicates durations. Keys in Kiwi then
     // expire later by the import's lag, which the comparison corrects.
     KeyReadOptions reads;
@@ -78,15 +81,19 @@ class Comparison {
   ImportReport* const report_;
   Clock* const clock_;
   uint64_t compared_ = 0;
+  uint64_t only_in_kiwi_ = 0;  // Keys that do not count as differences.
 };
 
 Status Comparison::Run() {
   KIWI_RETURN_IF_ERROR(source_->ForEachPart(
       [this](Queryable* part) { return ForEachPage(part, &Comparison::CompareKeys); }));
-  if (options_.only_source) {
+  if (options_.is_imported) {
     KIWI_RETURN_IF_ERROR(kiwi_->ForEachPart([this](Queryable* part) {
       return ForEachPage(part, &Comparison::CompareKeysThatSourceLacks);
     }));
+  }
+  if (only_in_kiwi_ > 0) {
+    report_->Warn(fmt::format("Kiwi keeps {} keys that the source lacks", only_in_kiwi_));
   }
   return source_->ForEachPart([this](Queryable* part) { return CompareLibraries(part); });
 }
@@ -128,7 +135,12 @@ Status Comparison::CompareKeysThatSourceLacks(uint64_t db, const Keys& keys) {
   KIWI_ASSIGN_OR_RETURN(const Replies exists, source_->AskAll(db, commands));
   Keys lacking;
   for (size_t i = 0; i < keys.size(); ++i) {
-    if (exists[i].integer && exists[i].number() == 0) lacking.push_back(keys[i]);
+    if (!exists[i].integer || exists[i].number() != 0) continue;
+    if (options_.is_imported(db, keys[i])) {
+      lacking.push_back(keys[i]);
+    } else {
+      ++only_in_kiwi_;
+    }
   }
   return lacking.empty() ? Status() : CompareKeys(db, lacking);
 }
@@ -169,9 +181,10 @@ using Feeds = std::vector<std::unique_ptr<Feed>>;
 // because Kiwi may have a newer value.
 class CutoverWatch {
  public:
-  // `fence` must be committed, and Kiwi must have all that the `feeds` have found so far.
-  CutoverWatch(const Feeds* feeds, SourceFence* fence, ImportReport* report, Clock* clock)
-      : feeds_(feeds), fence_(fence), report_(report), clock_(clock) {}
+  // `fence` must be committed, and Kiwi must have all that `feeds` and `users` have found so far. `users` may be null.
+  CutoverWatch(const Feeds* feeds, UserCopier* users, SourceFence* fence, ImportReport* report,
+               Clock* clock)
+      : feeds_(feeds), users_(users), fence_(fence), report_(report), clock_(clock) {}
 
   // Returns once no application is connected to the source, or after one last look once `stop` is set. Without
   // `wait`, it looks only once. Returns kAborted if the source may have taken writes that it cannot list.
@@ -182,6 +195,7 @@ class CutoverWatch {
   Result<std::string> Look();
 
   const Feeds* const feeds_;
+  UserCopier* const users_;
   SourceFence* const fence_;
   ImportReport* const report_;
   Clock* const clock_;
@@ -247,6 +261,7 @@ Result<std::string> CutoverWatch::Look() {
           server.clients.front());
     }
   }
+  if (users_ != nullptr) users_->ReportLateChanges();
   return remaining;
 }
 
@@ -257,7 +272,7 @@ std::string AdviceWhenClose(const ImportOptions& options, bool scans) {
     return options.follow ? fmt::format(": kill -USR1 {} starts the cutover", getpid()) : "";
   }
   return scans ? ": stop the writers of the source, press Ctrl-C, and then move the clients"
-               : ": clients can move to Kiwi";
+               : ": clients can move to Kiwi; press Ctrl-C once none writes to the source";
 }
 
 Status CannotFence(const Status& why) {
@@ -286,8 +301,9 @@ class ServerImport {
   Status Unpause();
 
  private:
-  // Sets info_, in_cluster_ and fence_.
+  // Sets info_ and in_cluster_.
   Status ReadSourceInfo();
+  void MakeFence();
   // Checks both sides, and changes neither.
   Status Check();
   // Refuses a source that cannot be imported in the requested way.
@@ -296,12 +312,15 @@ class ServerImport {
   Status CheckIsMaster(const std::string& info) const;
   // Refuses a cutover unless the whole source can be fenced.
   Status CheckFence();
+  Status CheckUsers(const std::string& default_password);
   // Reports the users that the first master lacks and another one has.
   Status CheckOtherUsers();
 
   // Appends a replica feed to feeds_, or a scan feed if the server refuses PSYNC.
   Status OpenFeed(SourceServer* server);
   Status CopyData(SourceServer* server);
+  // Deletes the libraries that an earlier import has copied and the source has deleted since.
+  Status DeleteStaleLibraries();
   Status Follow();
   Status CatchUp();
   Status CatchUpFully();
@@ -311,20 +330,29 @@ class ServerImport {
 
   // Fails if a signal, or the end of the source, has cancelled the cutover.
   Status CheckNotStopped() const;
-  Status PauseAndCompare();
-  Status CatchUpUnderPause();
+  // Proves that Kiwi has everything, and that the source takes no more writes.
+  Status Verify();
+  // Pause and ObserveQuiet catch up for the last time, and set final_changes_.
+  Status Pause();
+  Status ObserveQuiet();
   Status Compare();
-  // Fails if the source has taken a write since the comparison began.
+  // Fails if the source has taken a write since final_changes_ was set.
   Status CheckNoWrites();
   // Starts the long pause, after proving that the short one had no gap and that Kiwi has everything.
   Status Commit();
 
+  // Returns the list of the users or libraries that imports have copied from this source to this cluster.
+  StateFile CopiedFrom(const char* kind) const {
+    return {fmt::format("{}-{}-{}", kind, target_->cluster_id(), address_.address.ToString()),
+            report_};
+  }
   uint64_t Changes() const;
   KeyReadOptions SourceReads() const;
   bool Arrived() const { return report_->missing() == 0 || options_.keep_going; }
   bool follows() const { return options_.forwards_changes(); }
   bool SourceIsBefore(int major, int minor) const;
   bool SourceIsKiwi() const { return !InfoField(info_, "kiwi_version").empty(); }
+  bool SourceIsKvrocks() const { return !InfoField(info_, "kvrocks_version").empty(); }
   // Returns true if the import leaves out other masters of the source.
   bool SourceIsShard() const { return in_cluster_ && options_.only_this_node; }
   // The end of one of several masters is an error, so only a single source can have ended.
@@ -341,12 +369,16 @@ class ServerImport {
   SourceCluster source_;
   Feeds feeds_;  // One for each server whose copy has begun.
   size_t scan_feeds_ = 0;
-  std::optional<SourceFence> fence_;
-  std::optional<UserCopier> users_;
+  std::optional<SourceFence> fence_;  // Only for --cutover and --unpause.
+  std::optional<StateFile> copied_users_;
+  std::unique_ptr<UserCopier> users_;
+  std::set<std::string>
+      source_names_;  // The addresses and ids by which a later import recognises the source.
+  std::optional<std::map<std::string, std::string>> libraries_;  // The source's, if it lists them.
   std::string info_;  // The named server's INFO before the import.
   bool in_cluster_ = false;
   bool paused_ = false;
-  uint64_t changes_at_pause_ = 0;
+  uint64_t final_changes_ = 0;
 };
 
 Status ServerImport::Run() {
@@ -357,40 +389,52 @@ Status ServerImport::Run() {
     if (status.ok()) status = CopyData(&server);
   }
   if (status.ok() && follows()) status = Follow();
-  if (status.ok() && follows()) status = PauseAndCompare();
+  if (status.ok() && follows()) status = Verify();
   if (status.ok() && !SourceEnded()) status = source_.CheckUnchanged();
   if (status.ok() && !follows()) {
     report_->Warn(
         "nothing was compared, and later writes to the source are missing (see --cutover)");
   }
   // Ending the target can take minutes, and only a cutover that may still succeed needs the pause meanwhile.
-  if (!status.ok() || !options_.cutover || !Arrived()) fence_->Release();
+  if (paused_ && (!status.ok() || !Arrived())) fence_->Release();
   if (const Status ended = target_->End(); status.ok()) status = ended;
+  if (status.ok() && follows()) status = UpdateUsers();  // A pause does not stop ACL changes.
   if (status.ok() && users_) status = users_->CopyAll();
-  const bool commits = status.ok() && options_.cutover && Arrived();
-  if (commits) status = Commit();
+  if (status.ok() && options_.cutover && Arrived()) status = Commit();
   target_->SetKeepAlive({});
-  if (commits && status.ok()) {
-    return CutoverWatch(&feeds_, &*fence_, report_, clock_).Run(!options_.no_watch, signals_->stop);
-  }
-  fence_->Release();
-  if (paused_ && options_.cutover) {
+  const bool finished = status.ok() && follows() && Arrived();
+  if (finished) target_->RecordMigration(source_names_);
+  if (!paused_) return status;
+  if (!finished) {
+    fence_->Release();
     PrintNote(fmt::format("no cutover: this import's pause of the source ends within {} seconds",
                           kHoldMs / 1000));
+    return status;
   }
-  return status;
+  Report({{"cutover", true}});
+  PrintEvent("The source holds back writes for 24 hours: clients can move to Kiwi",
+             {{"event", "clients_can_move"}});
+  return CutoverWatch(&feeds_, users_.get(), &*fence_, report_, clock_)
+      .Run(!options_.no_watch, signals_->stop);
 }
 
 Status ServerImport::Unpause() {
-  KIWI_RETURN_IF_ERROR(ReadSourceInfo());
-  KIWI_RETURN_IF_ERROR(CheckIsMaster(info_));
-  // A server that cannot be reached must not keep the others paused.
-  const Status found = fence_->Survey(source_.servers());
-  KIWI_RETURN_IF_ERROR(fence_->Lift());
-  KIWI_RETURN_IF_ERROR(found.WithContext("a part of the source may still be paused"));
-  // Sentinels announce themselves only now. The survey ends the delay of their failover.
-  KIWI_RETURN_IF_ERROR(fence_->SurveySentinels());
-  PrintLine("The source takes writes again");
+  Status found = ReadSourceInfo();
+  MakeFence();
+  if (!fence_->recorded()) {
+    KIWI_RETURN_IF_ERROR(found);
+    KIWI_RETURN_IF_ERROR(CheckIsMaster(info_));
+    report_->Warn(
+        "this machine has no record of a cutover from this address, so servers that are not "
+        "connected to the source now may stay paused");
+  }
+  if (found.ok()) found = fence_->Survey(source_.servers());
+  // The record tells whether a server that cannot be reached was paused.
+  if (fence_->recorded() && found.code() == StatusCode::kNetwork) found = {};
+  const Status undone = fence_->Undo();
+  KIWI_RETURN_IF_ERROR(
+      (found.ok() ? undone : found).WithContext("a part of the source may still be paused"));
+  PrintLine("The source is no longer paused");
   report_->Warn("the source lacks all that clients have written to Kiwi since the cutover");
   return {};
 }
@@ -408,13 +452,15 @@ Status ServerImport::ReadSourceInfo() {
     KIWI_ASSIGN_OR_RETURN(const Value nodes, source_.Ask(0, {"CLUSTER", "NODES"}));
     in_cluster_ = !nodes.error;
   }
-  const bool whole = options_.cutover || options_.unpause;
-  fence_.emplace(SourceFence::Options{.is_kiwi = SourceIsKiwi(),
-                                      .whole = whole,
-                                      .whole_cluster = whole && in_cluster_ && !SourceIsShard(),
-                                      .stop = options_.cutover ? &signals_->stop : nullptr},
-                 report_);
   return {};
+}
+
+void ServerImport::MakeFence() {
+  fence_.emplace(address_,
+                 SourceFence::Options{.is_kiwi = SourceIsKiwi(),
+                                      .whole_cluster = in_cluster_ && !SourceIsShard(),
+                                      .stop = &signals_->stop},
+                 report_);
 }
 
 Status ServerImport::Check() {
@@ -435,18 +481,23 @@ Status ServerImport::Check() {
       needs.keys += keys;
     }
   }
-  if (options_.cutover) KIWI_RETURN_IF_ERROR(CheckFence());
+  KIWI_RETURN_IF_ERROR(target_->CheckNotMigrated(source_names_));
+  if (options_.cutover) {
+    MakeFence();
+    KIWI_RETURN_IF_ERROR(CheckFence());
+  }
   KIWI_RETURN_IF_ERROR(target_->Check(needs));
   if (SourceIsShard()) {
     report_->Warn("the source belongs to a cluster; each master needs an import of its own");
   }
-  if (!options_.skip_users) {
-    users_.emplace(&source_, &target_->pipeline(), &target_->journal(),
-                   UserCopier::Options{.default_password = password,
-                                       .channels_are_open = SourceIsBefore(6, 2)},
-                   report_);
-    KIWI_RETURN_IF_ERROR(users_->Check());
-    if (source_.several()) KIWI_RETURN_IF_ERROR(CheckOtherUsers());
+  if (SourceIsKvrocks()) {
+    report_->Warn(
+        "Kvrocks orders the bits of bitmaps differently, so BITFIELD reads other numbers in Kiwi");
+  }
+  if (!options_.skip_users) KIWI_RETURN_IF_ERROR(CheckUsers(password));
+  KIWI_ASSIGN_OR_RETURN(const Value listed, source_.Ask(0, {"FUNCTION", "LIST"}));
+  if (listed.list) {
+    KIWI_ASSIGN_OR_RETURN(libraries_, FunctionLibraries(&source_));
   }
   PrintNote("waiting for the source to send about " + std::to_string(needs.keys) + " keys");
   return {};
@@ -454,9 +505,12 @@ Status ServerImport::Check() {
 
 Status ServerImport::CheckSource(SourceServer* source, const std::string& info) {
   const std::string stream = InfoField(info, "master_replid");
+  source_names_.insert(source->address().address.ToString());
+  if (!stream.empty()) source_names_.insert(stream);
   bool is_target = target_->LeaderHasStream(stream);
   if (SourceIsKiwi()) {
     KIWI_ASSIGN_OR_RETURN(const std::string fingerprint, source->RecognizeKiwi());
+    source_names_.insert(fingerprint);
     is_target = target_->HasFingerprint(fingerprint);
   } else if (!is_target && InfoField(info, "role") == "slave") {
     KIWI_ASSIGN_OR_RETURN(is_target, target_->FollowerHasStream(stream));
@@ -465,13 +519,28 @@ Status ServerImport::CheckSource(SourceServer* source, const std::string& info) 
     return {StatusCode::kInvalidArgument, "the source is this cluster itself, or a replica of it"};
   }
   if (SourceIsKiwi() && follows()) KIWI_RETURN_IF_ERROR(source->MasterOffset().status());
-  return CheckIsMaster(info);
+  KIWI_RETURN_IF_ERROR(CheckIsMaster(info));
+  if (source->IsReplica(info)) {
+    report_->Warn("the source is a replica: the import reads and compares only it, not its master");
+  }
+  return {};
 }
 
 Status ServerImport::CheckFence() {
   KIWI_RETURN_IF_ERROR(CannotFence(fence_->Survey(source_.servers())));
-  if (fence_->size() > 1) source_.first().AssumePeers();
   return CannotFence(fence_->SurveySentinels());
+}
+
+Status ServerImport::CheckUsers(const std::string& default_password) {
+  copied_users_.emplace(CopiedFrom("users"));
+  users_ = std::make_unique<UserCopier>(
+      &source_, &target_->pipeline(), &target_->journal(), &*copied_users_,
+      UserCopier::Options{.default_password = default_password,
+                          .channels_are_open = SourceIsBefore(6, 2),
+                          .replace = options_.replace},
+      report_);
+  KIWI_RETURN_IF_ERROR(users_->Check());
+  return source_.several() ? CheckOtherUsers() : Status();
 }
 
 Status ServerImport::CheckOtherUsers() {
@@ -507,7 +576,7 @@ bool ServerImport::SourceIsBefore(int major, int minor) const {
 // Kvrocks only emulates DUMP, and not for all types.
 KeyReadOptions ServerImport::SourceReads() const {
   return {.durations = SourceIsBefore(7, 0),
-          .dump = InfoField(info_, "kvrocks_version").empty(),
+          .dump = !SourceIsKvrocks(),
           .plain_reads = scan_feeds_ > 0};
 }
 
@@ -546,8 +615,32 @@ Status ServerImport::CopyData(SourceServer* server) {
   return feeds_.back()->Copy([this] {
     if (target_->begun()) return Status();
     KIWI_RETURN_IF_ERROR(target_->Begin());
+    KIWI_RETURN_IF_ERROR(DeleteStaleLibraries());
     return users_ ? users_->Copy() : Status();
   });
+}
+
+// The record identifies a library by its code, so a version that was loaded into Kiwi itself stays.
+Status ServerImport::DeleteStaleLibraries() {
+  if (!libraries_) return {};
+  const auto id_of = [](const std::string& code) {
+    return std::to_string(ImportJournal::LibraryId(code));
+  };
+  StateFile copied = CopiedFrom("libraries");
+  KIWI_ASSIGN_OR_RETURN(const auto in_kiwi, FunctionLibraries(&target_->pipeline()));
+  for (const auto& [name, code] : in_kiwi) {
+    if (libraries_->contains(name)) continue;
+    if (!copied.lines().contains(id_of(code))) {
+      report_->Warn("Kiwi keeps its library " + name + ", which the source lacks");
+      continue;
+    }
+    KIWI_ASSIGN_OR_RETURN(const Value reply,
+                          target_->pipeline().Ask(0, {"FUNCTION", "DELETE", name}));
+    if (reply.error) return report_->Refuse("the removal of the library " + name, reply.text);
+    copied.Erase(id_of(code));
+  }
+  for (const auto& [name, code] : *libraries_) copied.Add(id_of(code));
+  return {};
 }
 
 Status ServerImport::Follow() {
@@ -578,6 +671,7 @@ Status ServerImport::Follow() {
     if (close && !was_close && source_.several()) {
       PrintLine("all masters have caught up" + AdviceWhenClose(options_, scan_feeds_ > 0));
     }
+    if (close && !was_close && JsonEnabled()) PrintEvent("", {{"event", "caught_up"}});
     was_close = close;
   }
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
@@ -608,38 +702,52 @@ Status ServerImport::CheckNotStopped() const {
           "the source has ended before the cutover, and takes writes if it starts again"};
 }
 
-Status ServerImport::PauseAndCompare() {
-  Status possible(StatusCode::kInvalidArgument, "--skip-compare was given");
-  if (options_.cutover || !options_.skip_compare) {
-    Status pause = fence_->Survey(source_.servers());
-    KIWI_RETURN_IF_ERROR(CatchUp());  // The survey takes time, which must not lengthen the pause.
-    KIWI_RETURN_IF_ERROR(CheckNotStopped());
-    if (pause.ok()) pause = fence_->Hold();
-    if (options_.cutover) KIWI_RETURN_IF_ERROR(CannotFence(pause));
-    paused_ = pause.ok();
-    if (paused_) PrintNote("the source holds back writes now");
-    // A scan must prove that the source is quiet in any case, which makes a pause unnecessary.
-    if (!options_.skip_compare) possible = scan_feeds_ > 0 ? Status() : pause;
-  }
-  KIWI_RETURN_IF_ERROR(CatchUpUnderPause());
-  KIWI_RETURN_IF_ERROR(UpdateUsers());
-  changes_at_pause_ = Changes();
-  if (SourceEnded()) possible = {StatusCode::kNetwork, "the source has ended"};
-  if (scan_feeds_ > 0 && !paused_) KIWI_RETURN_IF_ERROR(CheckNoWrites());
-  if (possible.ok()) possible = Compare();
+Status ServerImport::Verify() {
+  KIWI_RETURN_IF_ERROR(options_.cutover ? Pause() : ObserveQuiet());
+  const Status compared = Compare();
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
-  if (possible.code() == StatusCode::kUnavailable) return possible;
-  if (!possible.ok()) report_->Warn("nothing was compared: " + std::string(possible.message()));
-  return paused_ || scan_feeds_ > 0 ? CheckNoWrites() : Status();
+  if (compared.code() == StatusCode::kUnavailable) return compared;
+  if (!compared.ok()) report_->Warn("nothing was compared: " + std::string(compared.message()));
+  return CheckNoWrites();
+}
+
+Status ServerImport::Pause() {
+  KIWI_RETURN_IF_ERROR(CheckFence());
+  KIWI_RETURN_IF_ERROR(CatchUp());  // The check takes time, which must not lengthen the pause.
+  KIWI_RETURN_IF_ERROR(CheckNotStopped());
+  KIWI_RETURN_IF_ERROR(CannotFence(fence_->Hold()));
+  paused_ = true;
+  PrintNote("the source holds back writes now");
+  KIWI_RETURN_IF_ERROR(CatchUpFully());
+  // Kiwi still commits the writes that it has admitted before its pause. If one takes longer than this
+  // waits, CheckNoWrites notices it.
+  constexpr int kRoundsMax = 20;
+  for (int round = 0; SourceIsKiwi() && round < kRoundsMax; ++round) {
+    const uint64_t before = Changes();
+    std::this_thread::sleep_for(std::chrono::milliseconds(250));
+    KIWI_RETURN_IF_ERROR(CatchUpFully());
+    if (Changes() == before) break;
+  }
+  final_changes_ = Changes();
+  return {};
+}
+
+// The comparison of a small source is too short to reveal a writer.
+Status ServerImport::ObserveQuiet() {
+  KIWI_RETURN_IF_ERROR(CatchUpFully());
+  final_changes_ = Changes();
+  std::this_thread::sleep_for(std::chrono::seconds(1));
+  return CheckNoWrites();
 }
 
 Status ServerImport::CheckNoWrites() {
   KIWI_RETURN_IF_ERROR(CatchUpFully());
-  if (Changes() == changes_at_pause_) return {};
+  if (Changes() == final_changes_) return {};
   return {StatusCode::kAborted,
-          paused_ ? "the source took writes during its pause, so it may take more"
-                  : "the source still takes writes, which Kiwi lacks. Start again with --flush, "
-                    "and stop the writers before you press Ctrl-C"};
+          paused_
+              ? "the source took writes during its pause, so it may take more"
+              : "the source still takes writes, which Kiwi will lack. Start again, with --flush "
+                "unless clients write to Kiwi, and stop the writers before you press Ctrl-C"};
 }
 
 Status ServerImport::Commit() {
@@ -657,29 +765,15 @@ Status ServerImport::Commit() {
   // Announce the long pause first, so that even kill -9 cannot leave one that the operator does not know of.
   PrintNote("pausing the source for 24 hours; kiwi-ctl import --unpause undoes that");
   if (const Status committed = fence_->Commit(); !committed.ok()) {
-    if (!fence_->Lift().ok()) PrintNote("a part of the source may stay paused: see --unpause");
+    if (!fence_->Undo().ok()) PrintNote("a part of the source may stay paused: see --unpause");
     return CannotFence(committed);
-  }
-  target_->RecordCutover();
-  PrintLine("The source holds back writes for 24 hours: clients can move to Kiwi");
-  return {};
-}
-
-// Kiwi still commits the writes that it has admitted before its pause. If one takes longer than this
-// waits, CheckNoWrites notices it.
-Status ServerImport::CatchUpUnderPause() {
-  constexpr int kRoundsMax = 20;
-  KIWI_RETURN_IF_ERROR(CatchUpFully());
-  for (int round = 0; paused_ && SourceIsKiwi() && round < kRoundsMax; ++round) {
-    const uint64_t before = Changes();
-    std::this_thread::sleep_for(std::chrono::milliseconds(250));
-    KIWI_RETURN_IF_ERROR(CatchUpFully());
-    if (Changes() == before) break;
   }
   return {};
 }
 
 Status ServerImport::Compare() {
+  if (SourceEnded()) return {StatusCode::kNetwork, "the source has ended"};
+  if (options_.skip_compare) return {StatusCode::kInvalidArgument, "--skip-compare was given"};
   constexpr int64_t kShowNs = 2'000'000'000;
   int64_t shown_ns = clock_->MonotonicNs();
   const auto show = [&](uint64_t compared) {
@@ -689,9 +783,14 @@ Status ServerImport::Compare() {
     }
     return CheckNotStopped();
   };
-  Comparison comparison(&source_, &target_->pipeline(),
-                        {.only_source = OwnsAllKeys(), .reads = SourceReads(), .on_page = show},
-                        report_, clock_);
+  Comparison::Options options{.is_imported = nullptr, .reads = SourceReads(), .on_page = show};
+  // Imports of several nodes share the journal, so it cannot tell whose key it lists.
+  if (OwnsAllKeys() || !options_.only_this_node) {
+    options.is_imported = [this](uint64_t db, const std::string& key) {
+      return OwnsAllKeys() || target_->journal().MayHaveHad(db, key);
+    };
+  }
+  Comparison comparison(&source_, &target_->pipeline(), std::move(options), report_, clock_);
   const uint64_t missing = report_->missing();
   KIWI_RETURN_IF_ERROR(comparison.Run());
   PrintLine(fmt::format("{} keys compared, {} differences", comparison.compared(),
@@ -716,7 +815,9 @@ Status ImportServer(const ImportOptions& options, const SourceAddress& address,
                     const ImportSignals* signals, ImportTarget* target, ImportReport* report,
                     Clock* clock) {
   ServerImport import(options, address, signals, target, report, clock);
-  return options.unpause ? import.Unpause() : import.Run();
+  if (options.unpause) return import.Unpause();
+  Report({{"cutover", false}});
+  return import.Run();
 }
 
 }  // namespace kiwi::ctl

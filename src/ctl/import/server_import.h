@@ -1,5 +1,6 @@
 // Imports a running server, or all masters of a cluster: its users and data, then its changes. At the end it
-// compares both sides under a pause of the source, and may cut over (docs/decisions/086).
+// compares both sides. Only a cutover pauses the source for that (docs/decisions/086); any other import must
+// prove that the source is quiet.
 #pragma once
 
 #include "ctl/import/import.h"

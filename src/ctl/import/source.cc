@@ -59,13 +59,11 @@ bool RefusesConnection(const addrinfo& address) {
 }  // namespace
 
 Result<SourceAddress> ParseSource(const std::string& url, client::ConnectOptions connect) {
-  const std::string scheme = url.substr(0, url.find("://") + 3);
-  if (scheme != (connect.tls != nullptr ? "rediss://" : "redis://")) {
-    return Status(StatusCode::kInvalidArgument,
-                  scheme + " is not supported; use redis://, or rediss:// for TLS");
-  }
+  const Status malformed(StatusCode::kInvalidArgument,
+                         "the source is neither a file nor redis[s]://[user:password@]host[:port]");
+  const std::string scheme = connect.tls != nullptr ? "rediss://" : "redis://";
+  if (!url.starts_with(scheme)) return malformed;
   std::string rest = url.substr(scheme.size());
-  while (rest.ends_with('/')) rest.pop_back();
   SourceAddress source{.address = {}, .connect = std::move(connect)};
   if (const size_t at = rest.rfind('@'); at != std::string::npos) {
     const size_t colon = std::min(rest.find(':'), at);
@@ -78,11 +76,42 @@ Result<SourceAddress> ParseSource(const std::string& url, client::ConnectOptions
   if (source.connect.password.empty()) {
     source.connect.password = ReadSecretVariable("KIWI_IMPORT_AUTH");
   }
-  if (rest.find(':', rest.rfind(']') == std::string::npos ? 0 : rest.rfind(']')) ==
-      std::string::npos)
-    rest += ":6379";
-  KIWI_ASSIGN_OR_RETURN(source.address, ParseAddress(rest));
+  if (const size_t slash = rest.find('/'); slash != std::string::npos) {
+    if (rest.substr(slash) != "/" && rest.substr(slash) != "/0") {
+      return Status(StatusCode::kInvalidArgument,
+                    "an import copies all databases, so end the URL after the port");
+    }
+    rest.erase(slash);
+  }
+  const size_t host_end = rest.starts_with('[') ? rest.find(']') : 0;
+  if (rest.find(':', host_end) == std::string::npos) rest += ":6379";
+  const Result<Address> address = ParseAddress(rest);
+  if (!address.ok() || rest.find(':', host_end) != rest.rfind(':') ||
+      rest.find_first_of("?#") != std::string::npos) {
+    return malformed;
+  }
+  source.address = *address;
   return source;
+}
+
+std::string NamedValue(const std::string& line, char separator, const std::string& name) {
+  std::istringstream fields(line);
+  for (std::string field; std::getline(fields, field, separator);) {
+    if (field.starts_with(name + "=")) return field.substr(name.size() + 1);
+  }
+  return {};
+}
+
+std::vector<Member> ListReplicas(const std::string& info) {
+  const ServerIdentity stream = {ServerIdentity::Kind::kStream, InfoField(info, "master_replid")};
+  std::vector<Member> replicas;
+  for (uint64_t i = 0; i < InfoNumber(info, "connected_slaves"); ++i) {
+    const std::string line = InfoField(info, "slave" + std::to_string(i));
+    const Result<Address> address =
+        ParseAddress(NamedValue(line, ',', "ip") + ":" + NamedValue(line, ',', "port"));
+    if (address.ok()) replicas.push_back({*address, stream});
+  }
+  return replicas;
 }
 
 bool NobodyListens(const Address& address) {
@@ -156,9 +185,21 @@ Status SourceServer::AwaitCluster() {
   return {StatusCode::kUnavailable, "the source refuses a linearizable read: " + refused->text};
 }
 
+bool SourceServer::IsReplica(const std::string& info) const {
+  return !is_kiwi() && InfoField(info, "role") == "slave";
+}
+
+Status SourceServer::CheckLink(const std::string& info) const {
+  if (!IsReplica(info) || InfoField(info, "master_link_status") == "up") return {};
+  return {StatusCode::kAborted,
+          "the source is a replica that has lost its master, so it may lack writes"};
+}
+
 Result<uint64_t> SourceServer::MasterOffset() {
   if (is_kiwi()) KIWI_RETURN_IF_ERROR(AwaitCluster());
   KIWI_ASSIGN_OR_RETURN(const Value info, Ask(0, {"INFO", "replication"}));
+  if (IsReplica(info.text) || !ListReplicas(info.text).empty()) AssumePeers();
+  KIWI_RETURN_IF_ERROR(CheckLink(info.text));
   uint64_t offset = 0;
   if (!ParseUint64(InfoField(info.text, "master_repl_offset"), &offset)) {
     return Status(StatusCode::kInvalidArgument,

@@ -19,7 +19,7 @@ namespace kiwi::ctl {
 // The connections of an import have this name, which tells them from those of applications.
 inline constexpr char kImportClientName[] = "kiwi-ctl-import";
 
-// redis[s]://[[user]:password@]host[:port]
+// redis[s]://[[user]:password@]host[:port][/0]
 struct SourceAddress {
   Address address;
   client::ConnectOptions connect;
@@ -27,11 +27,18 @@ struct SourceAddress {
 };
 inline bool IsTlsUrl(std::string_view url) { return url.starts_with("rediss://"); }
 // `connect` must have a TLS context exactly if IsTlsUrl(url). The URL or KIWI_IMPORT_AUTH adds the login.
+// Errors repeat no part of the URL.
 Result<SourceAddress> ParseSource(const std::string& url, client::ConnectOptions connect);
 
 // Returns true if the host refuses connections to the port. Unlike a timeout, that proves that the server is
 // not running. Blocks for up to a second for each of the host's addresses.
 bool NobodyListens(const Address& address);
+
+// Returns the value of `name` in a line such as "a=1 b=2", or an empty string.
+std::string NamedValue(const std::string& line, char separator, const std::string& name);
+// Returns the replicas in a reply to INFO. Skips those without a port, such as imports: they serve no clients,
+// and cannot be promoted.
+std::vector<Member> ListReplicas(const std::string& info);
 
 // One running server of the source: Redis, Valkey, Kvrocks or a node of Kiwi. Not thread-safe.
 class SourceServer final : public Queryable {
@@ -54,12 +61,16 @@ class SourceServer final : public Queryable {
   bool is_kiwi() const { return members_ > 0; }
   // Makes a node of Kiwi apply all that its cluster has acknowledged. Returns kUnavailable if it cannot.
   Status AwaitCluster();
-  // Returns true if other nodes can take writes while this server is down.
+  // Returns true if this reply to INFO shows a replica. Every node of Kiwi takes writes, so none is a replica.
+  bool IsReplica(const std::string& info) const;
+  // Returns kAborted if this reply to INFO shows a replica that has lost its master.
+  Status CheckLink(const std::string& info) const;
+  // Returns true if other nodes can take writes while this server is down. MasterOffset looks for them.
   bool has_peers() const { return members_ > 1 || assumes_peers_; }
   void AssumePeers() { assumes_peers_ = true; }
 
-  // Returns the server's replication offset. Fails as AskAll does, or with kInvalidArgument if the server
-  // does not report it.
+  // Returns the server's replication offset. Fails as AskAll and CheckLink do, or with kInvalidArgument if the
+  // server does not report it.
   Result<uint64_t> MasterOffset();
 
  private:

@@ -51,7 +51,7 @@ Status KeyLoader::Add(rdb::FileEntry entry) {
     return {};
   }
   entry.value = rdb::SealPayload(std::move(entry.value));
-  if (journal_->MayHaveHad(entry.db, entry.key)) {
+  if (!options_.replace_keys && journal_->MayHaveHad(entry.db, entry.key)) {
     NoteExisting(entry.db, std::move(entry.key),
                  {std::move(entry.value), ReleasedTime(entry.expires_at_ms)});
   } else {
@@ -78,7 +78,7 @@ Status KeyLoader::Restore(rdb::FileEntry entry) {
 Status KeyLoader::AddLibrary(const std::string& code) {
   if (!libraries_.insert(ImportJournal::LibraryId(code)).second) return {};
   const std::string name = "the library " + code.substr(0, code.find('\n'));
-  if (journal_->Had(ImportJournal::LibraryId(code))) {
+  if (!options_.replace_libraries && journal_->Had(ImportJournal::LibraryId(code))) {
     report_->Warn("an earlier import has copied " + name +
                   ", so Kiwi keeps what it has now (see --replace)");
     return {};
@@ -266,6 +266,28 @@ Result<bool> ImportTarget::FollowerHasStream(const std::string& id) const {
   return false;
 }
 
+// --yes is not enough: a command from the shell's history, or a repeated job, already has it.
+Status ImportTarget::CheckNotMigrated(const std::set<std::string>& names) const {
+  const StateFile migrated = MigratedSources();
+  const auto is_migrated = [&](const std::string& name) { return migrated.lines().contains(name); };
+  const bool adds_source = options_.only_this_node && !options_.flush && !options_.replace &&
+                           !names.empty() && std::ranges::none_of(names, is_migrated);
+  if (adds_source || !storage::Exists(migrated.path())) return {};
+  return {StatusCode::kInvalidArgument,
+          "a migration to cluster " + cluster_id_ +
+              " has finished, and another import could undo what clients have written since.\n"
+              "  To see which clients have not moved yet, run CLIENT LIST on the source.\n"
+              "  To go back to the source after a cutover, run kiwi-ctl import --unpause URL.\n"
+              "  To add the keys of another server, use --only-this-node.\n"
+              "  To start again and lose those writes, delete " +
+              migrated.path() + " and use --flush"};
+}
+
+void ImportTarget::RecordMigration(const std::set<std::string>& names) {
+  StateFile migrated = MigratedSources();
+  for (const std::string& name : names) migrated.Add(name);
+}
+
 Status ImportTarget::Check(const ImportNeeds& needs) {
   needs_ = needs;
   for (const uint64_t db : needs.databases) KIWI_RETURN_IF_ERROR(pipeline_.CheckDatabase(db));
@@ -283,32 +305,28 @@ Status ImportTarget::Check(const ImportNeeds& needs) {
   }
   if (!starts_empty())
     report_->Warn("Kiwi holds keys already, which stay (see --flush and --replace)");
-  return options_.flush || options_.replace ? ConfirmLoss() : Status();
+  return ConfirmLoss();
 }
 
-// After a cutover, --yes is not enough: a command from the shell's history, or a repeated job, already has it.
-Status ImportTarget::ConfirmLoss() const {
+Status ImportTarget::ConfirmLoss() {
+  if (!options_.flush && !options_.replace) return {};
+  KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> infos, ReadInfos());
   uint64_t keys = 0;
-  for (const std::string& info : infos_) {
+  for (const std::string& info : infos) {
     for (const auto& [db, count] : KeysByDatabase(info)) keys += count;
   }
-  if (keys == 0) return {};
-  const std::string loss =
-      (options_.flush ? "--flush deletes the " : "--replace may overwrite the ") +
-      std::to_string(keys) + " keys of cluster " + cluster_id_ + " at " +
-      options_.cluster.nodes.front().ToString();
-  if (const std::string record = ImportJournal::CutoverPath(cluster_id_); storage::Exists(record)) {
-    return {StatusCode::kInvalidArgument,
-            loss + ", where clients may have written since an earlier cutover. If those writes " +
-                "may be lost, delete " + record};
-  }
-  return Confirm(loss + ".", options_.yes, "add --yes if no client has written there");
+  if (keys <= std::exchange(confirmed_keys_, keys)) return {};
+  return Confirm((options_.flush ? "--flush deletes the " : "--replace may overwrite the ") +
+                     std::to_string(keys) + " keys of cluster " + cluster_id_ + " at " +
+                     options_.cluster.nodes.front().ToString() + ".",
+                 options_.yes, "add --yes if no client has written there");
 }
 
 Status ImportTarget::Begin() {
   KIWI_RETURN_IF_ERROR(CheckStop());
+  KIWI_RETURN_IF_ERROR(ConfirmLoss());
   if (options_.flush) KIWI_RETURN_IF_ERROR(pipeline_.TellEachPart({"FLUSHALL"}));
-  journal_.Open(fingerprint_, /*resume=*/!starts_empty() && !options_.replace, needs_.keys);
+  journal_.Open(fingerprint_, /*resume=*/!starts_empty(), needs_.keys);
   loader_.Configure({.replace_keys = options_.replace,
                      .replace_libraries = options_.replace || options_.flush,
                      .hold_expiry = needs_.replays});
@@ -367,10 +385,6 @@ Status ImportTarget::ReleaseTimes() {
   }
   PrintNote("keys in Kiwi do not expire until you run `kiwi-ctl import --finish`");
   return released.status();
-}
-
-void ImportTarget::CloseJournal() {
-  if (!journal_.resumed() || report_->missing() == 0) journal_.Remove();
 }
 
 Status ImportTarget::OnAnswer(const Pipeline::Request& request, const std::string& error) {

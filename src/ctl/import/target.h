@@ -107,9 +107,14 @@ class ImportTarget {
   // Returns true if a follower has this master_replid, which differs between the nodes. A follower that does not
   // answer is skipped; kConfig means that another server answers in its place. Call this after Connect.
   Result<bool> FollowerHasStream(const std::string& id) const;
+  // Fails if a migration to this cluster has finished, because clients may have written there since. Only
+  // --only-this-node may add another source. `names` are the known names of the source. Call this after Connect.
+  Status CheckNotMigrated(const std::set<std::string>& names) const;
+  // Makes CheckNotMigrated fail in later imports on this machine.
+  void RecordMigration(const std::set<std::string>& names);
   // Checks that the cluster can take the data, and changes nothing. It may ask on the terminal.
   Status Check(const ImportNeeds& needs);
-  // Flushes the cluster if that was asked for. Call this after Check.
+  // Flushes the cluster if that was asked for, and may ask again if keys have come since Check.
   Status Begin();
   Status Add(rdb::FileEntry entry);
   Status Add(Command command);
@@ -119,10 +124,6 @@ class ImportTarget {
   Status End();
   // Releases the held times that an earlier import has left.
   Status ReleaseTimes();
-  // Deletes the journal of an import that has reached its end, unless the next one still needs it.
-  void CloseJournal();
-  // Makes later imports from this machine refuse to flush or replace the keys of the cluster.
-  void RecordCutover() { journal_.RecordCutover(cluster_id_); }
   // Prints the totals on standard output.
   void Summarize() const;
 
@@ -131,6 +132,7 @@ class ImportTarget {
   // Returns true if the cluster holds no keys besides those of this import.
   bool starts_empty() const;
   bool begun() const { return begun_; }
+  const std::string& cluster_id() const { return cluster_id_; }
   uint64_t conflicts() const { return loader_.counts().conflicts; }
   ShardedPipeline& pipeline() { return pipeline_; }
   ImportJournal& journal() { return journal_; }
@@ -145,7 +147,8 @@ class ImportTarget {
   void OnSecond();
   Status CheckStop() const;
   // Fails unless the operator accepts the loss of keys by --flush or --replace.
-  Status ConfirmLoss() const;
+  Status ConfirmLoss();
+  StateFile MigratedSources() const { return {"cutover-" + cluster_id_, report_}; }
   // Returns true if Kiwi demands a password that was not given, and accepts this one.
   bool NeedsPassword(const std::string& password) const;
   Status NoteMembers(Queryable* shard);
@@ -168,6 +171,7 @@ class ImportTarget {
   std::set<std::string> shard_fingerprints_;
   std::vector<Member> followers_;
   ImportNeeds needs_;
+  uint64_t confirmed_keys_ = 0;  // The number of keys whose loss the operator has accepted.
   bool begun_ = false;
   bool copying_ = false;  // Enables the progress lines.
   uint64_t bytes_ = 0;

@@ -1,9 +1,12 @@
 #include "ctl/import/user_copier.h"
 
 #include <algorithm>
+#include <iterator>
+#include <set>
 #include <sstream>
 #include <utility>
 
+#include "ctl/import/feed.h"
 #include "ctl/output.h"
 
 namespace kiwi::ctl {
@@ -129,18 +132,34 @@ Status UserCopier::Copy() {
       report_->Warn("the user " + name + " is copied last, because the import itself uses it");
     }
   }
-  // Delete the users that the source has deleted, unless Kiwi had them before the import.
-  for (const auto& [name, rules] : Users(handled_)) {
-    if (wanted_.contains(name) || before_.contains(name)) continue;
+  if (!enabled_) return {};
+  for (const std::string& name : std::set(copied_->lines())) {
+    if (wanted_.contains(name) || name == login_) continue;
     KIWI_ASSIGN_OR_RETURN(const Value reply, kiwi_->Ask(0, {"ACL", "DELUSER", name}));
     if (reply.error) report_->Miss("the removal of the user " + name, reply.text);
+    copied_->Erase(name);
     handled_.erase(name);
+    before_.erase(name);
   }
   return {};
 }
 
+void UserCopier::ReportLateChanges() {
+  const Users old = wanted_;
+  Refresh();
+  Users changed;
+  std::ranges::set_symmetric_difference(old, wanted_, std::inserter(changed, changed.end()));
+  for (const auto& [name, rules] : changed) {
+    report_->Miss("a change of the user " + name, kLateWrite);
+  }
+}
+
 Status UserCopier::CopyAll() {
   KIWI_RETURN_IF_ERROR(Copy());
+  for (const auto& [name, rules] : before_) {
+    if (wanted_.contains(name) || name == login_) continue;
+    report_->Warn("Kiwi keeps its user " + name + ", which the source lacks");
+  }
   const auto own = wanted_.find(login_);
   return own == wanted_.end() ? Status() : CopyUser(own->first, own->second);
 }
@@ -152,7 +171,8 @@ bool UserCopier::YieldsToKiwi(const std::string& name, const Rules& rules, bool 
     report_->Warn("Kiwi keeps its restricted user default, because the source's has no password");
     return true;
   }
-  if (!is_first || !journal_->Had(ImportJournal::UserId(name, rules))) return false;
+  if (!is_first || options_.replace || !journal_->Had(ImportJournal::UserId(name, rules)))
+    return false;
   report_->Warn("an earlier import has copied the user " + name +
                 ", so Kiwi keeps what it has now (see --replace)");
   return true;
@@ -188,7 +208,12 @@ Status UserCopier::SetUser(const std::string& name, Rules rules) {
   KIWI_ASSIGN_OR_RETURN(Command command, WithoutUnknownCommands(kiwi_, std::move(rules), report_));
   command.insert(command.begin(), {"ACL", "SETUSER", name, "reset"});
   KIWI_ASSIGN_OR_RETURN(const Value reply, kiwi_->Ask(0, command));
-  reply.error ? report_->Miss("the user " + name, reply.text) : journal_->Add(id);
+  if (reply.error) {
+    report_->Miss("the user " + name, reply.text);
+    return {};
+  }
+  copied_->Add(name);
+  journal_->Add(id);
   journal_->Flush();
   return {};
 }

@@ -18,13 +18,16 @@ class UserCopier {
   struct Options {
     std::string default_password;    // The source's, if known.
     bool channels_are_open = false;  // Before Redis 6.2, every user may use all channels.
+    bool replace = false;            // Overwrites users that an earlier import has copied.
   };
 
-  UserCopier(Queryable* source, ShardedPipeline* kiwi, ImportJournal* journal, Options options,
-             ImportReport* report)
+  // `copied` lists the users that any import from this source has set, so that their deletion can follow.
+  UserCopier(Queryable* source, ShardedPipeline* kiwi, ImportJournal* journal, StateFile* copied,
+             Options options, ImportReport* report)
       : source_(source),
         kiwi_(kiwi),
         journal_(journal),
+        copied_(copied),
         options_(std::move(options)),
         report_(report) {}
 
@@ -37,6 +40,8 @@ class UserCopier {
   Status Copy();
   // Copies every change, even one that locks the import out of Kiwi.
   Status CopyAll();
+  // Calls Refresh, and reports each change instead of copying it. Does not use Kiwi.
+  void ReportLateChanges();
 
  private:
   using Rules = std::vector<std::string>;
@@ -55,6 +60,7 @@ class UserCopier {
   Queryable* const source_;
   ShardedPipeline* const kiwi_;
   ImportJournal* const journal_;
+  StateFile* const copied_;
   const Options options_;
   ImportReport* const report_;
   bool enabled_ = false;
