@@ -1,6 +1,5 @@
 """Sets up the sources of a migration, and interrupts imports from them under writes."""
 import contextlib
-import shutil
 import signal
 import socket
 import threading
@@ -22,6 +21,12 @@ def managed_url(servers, *forbidden):
         ok(server.command("ACL", "SETUSER", "tenant", "on", ">secret", "~*", "&*", "+@all", "-psync", "-sync",
                           "-replconf", "-config", *(f"-{command}" for command in forbidden)))
     return source_url(servers[0]).replace("//", "//tenant:secret@")
+
+
+def forget_migration(journals):
+    """Deletes the file that makes an import refuse to repeat a migration."""
+    for record in journals.glob("cutover-*"):
+        record.unlink()
 
 
 class Counter(threading.Thread):
@@ -111,7 +116,7 @@ def interrupt_cutovers(start, node, chance, journals, folder, *, rounds, keys, c
                 expect_all_writes(node, counters)
             if "--unpause undoes" in running.said():  # The signal came too late to prevent the cutover.
                 succeeded(ctl("import", "--unpause", url))
-                shutil.rmtree(journals)
+                forget_migration(journals)
         for counter in counters:
             counter.await_progress()
         assert all(down_after_ms(sentinel) == down_after for sentinel in sentinels)

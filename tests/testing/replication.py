@@ -116,5 +116,5 @@ def start_sentinels(master, count, down_after):
     return sentinels
 
 
-def down_after_ms(sentinel):
-    return int(as_dict(sentinel.command("SENTINEL", "MASTER", "mymaster"))["down-after-milliseconds"])
+def down_after_ms(sentinel, name="mymaster"):
+    return int(as_dict(sentinel.command("SENTINEL", "MASTER", name))["down-after-milliseconds"])

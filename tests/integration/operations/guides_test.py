@@ -17,6 +17,7 @@ from testing import paths
 from testing.cluster import STEADY, Cluster
 from testing.ctl import LocalCluster
 from testing.documents import pattern
+from testing.migration import forget_migration
 from testing.server import FAULTS
 from testing.wait import wait_until
 
@@ -91,6 +92,8 @@ class Reader:
                 client.command("FUNCTION", "LOAD", FUNCTION)
                 client.command("SAVE")
                 shutil.copy(self.redis.folder / "dump.rdb", self.folder)
+        if section == "Import files":  # An alternative to the cutover above.
+            forget_migration(self.folder / "kiwi-ctl")
 
     def close(self):
         for shell in self.shells:

@@ -8,6 +8,7 @@ import threading
 import pytest
 
 from testing.ctl import RunningImport, ctl, succeeded
+from testing.migration import forget_migration
 from testing.ports import free_port
 from testing.replication import NO_DELAY, source_url
 from testing.resp import RespError, error_of, info, ok, unanswered
@@ -96,7 +97,7 @@ def test_cutover_from_a_cluster_while_slots_migrate(start_shards, masters, tmp_p
     assert refused.returncode == 1 and "Kiwi is unchanged: the source moves slots" in refused.stderr
 
 
-def test_single_server_is_spread_over_the_shards(start_shards, start_reference, start_node, tmp_path):
+def test_single_server_is_spread_over_the_shards(start_shards, start_reference, start_node, journals, tmp_path):
     shards, source = start_shards(2), start_reference(NO_DELAY)
     here, there = shards.key_on(0), shards.key_on(1)
     ok(source.command("MSET", here, 0, there, 0))
@@ -120,6 +121,7 @@ def test_single_server_is_spread_over_the_shards(start_shards, start_reference, 
         assert running.finish() == 0
         running.await_line("12 keys compared, 0 differences")
     assert (shards.command("GET", here), shards.command("GET", there), shards.count_keys()) == (b"1", b"2", 12)
+    forget_migration(journals)
 
     # All shards of Kiwi serve as a source, too.
     single = start_node()

@@ -50,7 +50,7 @@ def test_a_certificate_without_tls_is_refused():
         assert refused.returncode == 1 and " need " in refused.stderr, refused
 
 
-def test_an_import_follows_a_tls_source_into_a_tls_node(start_node):
+def test_an_import_follows_a_tls_source_into_a_tls_node(start_node, journals):
     node = start_node(tls=True)
     values = {f"key:{size}": b"v" * size for size in (*range(1, 40_000, 397), 3 << 20)}
     with Server(tls=True) as source, source.client() as writer:

@@ -1,5 +1,6 @@
 """A cutover fences the whole source or refuses, reports late writes, and leaves the source serving if it fails."""
 import contextlib
+import json
 import os
 import signal
 import subprocess
@@ -8,10 +9,10 @@ import pytest
 
 from testing.cluster import STEADY
 from testing.ctl import RunningImport, ctl, ctl_command, refusal, succeeded
-from testing.migration import interrupt_cutovers
+from testing.migration import forget_migration, interrupt_cutovers
 from testing.ports import free_port
 from testing.replication import NO_DELAY, down_after_ms, follow, holds_writes, source_url, start_sentinels
-from testing.resp import info, ok
+from testing.resp import as_dict, info, ok
 from testing.shards import SLOTS, form_valkey_cluster
 from testing.wait import wait_until
 
@@ -130,10 +131,38 @@ def test_shards_without_slots_are_paused(node, start_shards):
     assert [info(server, "clients")["paused_actions"] for server in shards.servers] == ["write", "write"]
 
 
+def test_unpause_reaches_a_replica_without_its_master(node, master, replica):
+    succeeded(cut_over(master, node, "--no-watch"))
+    master.stop()
+    ok(replica.command("CONFIG", "SET", "requirepass", "other"))
+    assert refusal(ctl("import", "--unpause", source_url(master))).count("may still be paused") == 1
+    assert replica.client().pipeline([("AUTH", "other"), ("CONFIG", "SET", "requirepass", "")]) == ["OK", "OK"]
+    succeeded(ctl("import", "--unpause", source_url(master)))
+    assert info(replica, "clients")["paused_actions"] == "none"
+
+
+@pytest.mark.slow
+def test_servers_that_are_away_are_named_and_a_quorum_of_them_is_refused(node, master, replica):
+    first, second, third = start_sentinels(master, 3, down_after=5000)
+    for server in replica, second, third:
+        server.stop()
+    assert "2 Sentinels of mymaster are away" in refusal(cut_over(master, node))
+    second.start(command=[second.binary, second.folder / "sentinel.conf", "--sentinel"])
+    wait_until("it knows the master", lambda: as_dict(second.command("SENTINEL", "MASTER", "mymaster"))["runid"])
+    done = cut_over(master, node)
+    assert done.returncode == 0 and all(f":{away.port}" in done.stderr for away in (replica, third)), done
+    master.stop()
+    succeeded(ctl("import", "--unpause", source_url(master)))
+    assert down_after_ms(first) == down_after_ms(second) == 5000
+
+
 def test_sentinels_are_fenced_until_unpause(node, master, replica):
     [sentinel] = start_sentinels(master, 1, down_after=5000)
+    ok(sentinel.command("SENTINEL", "MONITOR", "alias", "127.0.0.1", master.port, 1))
+    wait_until("it knows the master", lambda: as_dict(sentinel.command("SENTINEL", "MASTER", "alias"))["runid"])
     succeeded(cut_over(master, node))
     assert down_after_ms(sentinel) == DAY_MS + 5000 and holds_writes(master)
+    assert down_after_ms(sentinel, "alias") > DAY_MS
     succeeded(ctl("import", "--unpause", source_url(master)))
     assert down_after_ms(sentinel) == 5000
     ok(master.command("SET", "k", 2))
@@ -224,8 +253,9 @@ def test_a_restart_of_the_watched_source_is_reported(node, master, tmp_path):
 
 
 @pytest.mark.slow
-def test_a_repeated_cutover_that_fails_leaves_the_first_pause(node, master, tmp_path):
+def test_a_repeated_cutover_that_fails_leaves_the_first_pause(node, master, journals, tmp_path):
     succeeded(cut_over(master, node))
+    forget_migration(journals)
     with RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as running:
         running.await_line("starts the cutover")
         ok(node.command("SET", "k", "newer"))
@@ -237,14 +267,52 @@ def test_a_repeated_cutover_that_fails_leaves_the_first_pause(node, master, tmp_
 def test_a_repeated_import_destroys_no_newer_data(node, master, journals):
     succeeded(cut_over(master, node, "--flush"))
     ok(node.command("SET", "k", "newer"))
-    for words in (["--flush"], ["--flush", "--yes"], ["--replace", "--yes"]):
-        assert "since an earlier cutover" in refusal(cut_over(master, node, *words))
-    [record] = journals.iterdir()
-    record.unlink()  # Another machine has no record.
+    for words in ([], ["--only-this-node"], ["--flush", "--yes"], ["--replace", "--yes"]):
+        assert "has finished" in refusal(cut_over(master, node, *words))
+    forget_migration(journals)  # Another machine has no record.
     assert "--flush deletes the 1 keys" in refusal(cut_over(master, node, "--flush"))
     assert node.command("GET", "k") == b"newer"
     succeeded(ctl("import", "--flush", "--yes", source_url(master), node=node))
     assert node.command("GET", "k") == b"1"
+
+
+def test_a_finished_migration_admits_only_other_nodes(node, master, start_reference, tmp_path):
+    with RunningImport(tmp_path, node, "--follow", "--only-this-node", source_url(master)) as running:
+        running.await_line("clients can move")
+        assert running.finish() == 0
+    assert node.command("DEL", "k") == 1
+    alias = source_url(master).replace("127.0.0.1", "localhost")
+    assert "has finished" in refusal(ctl("import", "--only-this-node", alias, node=node))
+    succeeded(cut_over(start_reference(NO_DELAY), node, "--only-this-node", "--no-watch"))
+    assert node.command("DBSIZE") == 0
+
+
+def test_a_resumed_cutover_lists_the_keys_that_the_source_has_deleted(node, master, tmp_path):
+    with RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as running:
+        running.await_line("starts the cutover")
+        assert running.finish() == 2
+    assert master.command("DEL", "k") == 1
+    for words in ([], ["--replace", "--yes"]):
+        assert "the key k in database 0: only Kiwi has it" in refusal(cut_over(master, node, *words))
+
+
+def test_users_are_copied_until_the_commit_and_watched_afterwards(node, master, tmp_path):
+    ok(master.command("ACL", "SETUSER", "revoked", "on", ">old"))
+    with master.client() as straggler, \
+            RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as running:
+        stall_under_pause(running, node)
+        assert master.command("ACL", "DELUSER", "revoked") == 1
+        ok(node.command("CLIENT", "UNPAUSE"))
+        running.await_line("waiting for the clients to move")
+        assert node.command("ACL", "USERS") == [b"default"]
+        ok(master.command("ACL", "SETUSER", "late"))
+        straggler.close()
+        assert running.wait() == 1 and "not imported: a change of the user late" in running.said()
+
+
+def test_json_announces_the_cutover(node, master):
+    *events, result = map(json.loads, succeeded(cut_over(master, node, "--json", "--no-watch")).splitlines())
+    assert events[-1] == {"event": "clients_can_move"} and result["cutover"]
 
 
 @pytest.mark.parametrize("answer, code, value", [(b"no", 1, b"own"), (b"yes", 0, b"1")])

@@ -11,13 +11,15 @@ import time
 import pytest
 
 from testing import redis_diff
-from testing.ctl import ctl, ctl_command
+from testing.ctl import RunningImport, ctl, ctl_command, refusal, succeeded
+from testing.migration import forget_migration, managed_url
 from testing.ports import free_port
 from testing.replication import LIBRARY, NO_DELAY, ReplicatedGenerator, differences, follow, random_commands
 from testing.resp import encode, info, pairs
 from testing.wait import wait_until
 
 RECORDED = pathlib.Path(__file__).parent / "recorded"
+OWN_LIBRARY = LIBRARY.replace("=lib", "=own").replace("answer", "own")
 YEAR_2100_MS = 4102444800000
 
 pytestmark = pytest.mark.usefixtures("journals")
@@ -277,7 +279,7 @@ def test_an_import_stops_when_an_outcome_is_unknown(node, start_reference):
     expect_same_contents(node, reference)
 
 
-def test_a_cutover_copies_users_and_leaves_the_source_paused(node, start_reference):
+def test_a_cutover_copies_users_and_leaves_the_source_paused(node, start_reference, journals):
     reference = start_reference(NO_DELAY)
     source = reference.client()
     source.pipeline([("SET", "k", "v", "EX", 600), ("FUNCTION", "LOAD", LIBRARY),
@@ -286,6 +288,7 @@ def test_a_cutover_copies_users_and_leaves_the_source_paused(node, start_referen
     for _ in range(2):  # The second import needs the password that the first has copied.
         done = ctl("import", "--cutover", "--no-watch", url(reference), env={"KIWI_IMPORT_AUTH": "theirs"}, node=node)
         assert done.returncode == 0 and "1 keys compared, 0 differences" in done.stdout, done
+        forget_migration(journals)
     with node.client() as ours, reference.client() as late:
         assert "NOAUTH" in str(ours.command("GET", "k"))
         assert ours.pipeline([("AUTH", "theirs"), ("FCALL", "answer", 0)]) == ["OK", 42]
@@ -404,7 +407,7 @@ def test_the_times_of_fields_are_held_and_released(node, client, start_node, jou
         wait_until("all times are held", lambda: min(times()) > 10 * YEAR_2100_MS)
         assert run.stop() == 0 and "3 keys compared, 0 differences" in run.said(), run.said()
     assert all(abs(at_ms - YEAR_2100_MS) < 2000 for at_ms in times())
-    assert list(journals.iterdir()) == []
+    assert list(journals.glob("import-*")) == []
 
 
 @pytest.mark.slow
@@ -487,6 +490,77 @@ def test_a_flush_in_the_source_spares_the_keys_that_kiwi_had(node, client, start
         reference.client().pipeline([("SET", "theirs", 1), ("FLUSHALL",)])
         assert run.stop() == 1 and "Kiwi's other keys" in run.said(), run.said()
     assert client.command("GET", "own") == b"1"
+
+
+@pytest.mark.parametrize("write", [None, "INCR", "DEL"])
+def test_following_proves_without_a_pause_that_the_source_is_quiet(write, node, start_reference):
+    reference = start_reference(NO_DELAY)
+    source = reference.client()
+    source.pipeline([("SET", f"brief{i}", 1, "PX", 20 * i) for i in range(1, 1000)] +
+                    [("SET", i, 1) for i in range(5000)])
+    with Import(node, reference) as run:
+        run.wait_close()
+        run.process.send_signal(signal.SIGINT)
+        keys = iter(range(5000))
+        while write and run.process.poll() is None:
+            source.command(write, next(keys))
+            time.sleep(0.02)
+        assert run.process.wait(60) == (2 if write else 0), run.said()
+    assert "cmdstat_client|pause" not in info(reference, "commandstats")
+
+
+@pytest.mark.parametrize("psync", [True, False])
+def test_a_replica_without_its_master_is_never_caught_up(psync, node, start_reference, tmp_path):
+    master, replica = start_reference(NO_DELAY), start_reference(NO_DELAY)
+    follow(replica, master)
+    with RunningImport(tmp_path, node, "--follow", url(replica) if psync else managed_url([replica])) as running:
+        running.await_line("clients")
+        master.stop()
+        wait_until("the link is down", lambda: info(replica, "replication")["master_link_status"] == "down")
+        assert running.finish() == 2 and "has lost its master" in running.said()
+        running.await_line("compares only it")
+
+
+def test_the_end_of_a_master_with_a_replica_completes_nothing(node, start_reference):
+    master = start_reference(NO_DELAY)
+    follow(start_reference(), master)
+    with Import(node, master) as run:
+        run.wait_close()
+        master.stop()
+        assert run.stop() == 2 and "the others may take writes" in run.said(), run.said()
+
+
+def test_ctrl_c_ends_the_wait_for_the_data(node, start_reference, tmp_path):
+    source = start_reference({"repl-diskless-sync-delay": 600})
+    with RunningImport(tmp_path, node, url(source)) as running:
+        wait_until("it has sent PSYNC", lambda: info(source, "replication")["connected_slaves"] == "1")
+        assert running.finish() == 2 and "Kiwi is unchanged" in running.said()
+
+
+def test_flush_asks_about_keys_that_come_after_its_check(node, start_reference, tmp_path):
+    source = start_reference({"repl-diskless-sync-delay": 600})
+    with RunningImport(tmp_path, node, "--flush", url(source)) as running:
+        running.await_line("waiting for the source")
+        node.command("SET", "own", 1)
+        source.command("CONFIG", "SET", "repl-diskless-sync-delay", 0)
+        assert running.wait() == 1 and "--flush deletes the 1 keys" in running.said()
+    assert node.command("GET", "own") == b"1"
+
+
+def test_a_repeated_import_deletes_the_users_and_libraries_that_the_source_has_deleted(node, start_reference):
+    source = start_reference(NO_DELAY)
+    source.client().pipeline([("ACL", "SETUSER", "revoked", "on", ">old"), ("FUNCTION", "LOAD", LIBRARY)])
+    node.client().pipeline([("ACL", "SETUSER", "own"), ("FUNCTION", "LOAD", OWN_LIBRARY)])
+    succeeded(ctl("import", url(source), node=node))
+    source.client().pipeline([("ACL", "DELUSER", "revoked"), ("FUNCTION", "FLUSH")])
+    succeeded(ctl("import", url(source), node=node))
+    assert node.command("ACL", "USERS") == [b"default", b"own"]
+    assert [pairs(library)[b"library_name"] for library in node.command("FUNCTION", "LIST")] == [b"own"]
+
+
+def test_a_mistyped_url_is_not_repeated():
+    for source in ("redis:/u:SECRET@host", "u:SECRET@host:6379", "redis://:SECRET"):
+        assert "SECRET" not in refusal(ctl("import", source))
 
 
 def test_a_replica_cannot_be_cut_over(node, start_reference):

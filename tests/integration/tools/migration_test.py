@@ -10,7 +10,7 @@ import pytest
 
 from testing import paths, redis_diff
 from testing.ctl import RunningImport, ctl, ctl_command, refusal
-from testing.migration import SIGNALS, expect_all_writes, interrupt_cutovers, start_counters
+from testing.migration import SIGNALS, expect_all_writes, forget_migration, interrupt_cutovers, start_counters
 from testing.replication import (LIBRARY, NO_DELAY, ReplicatedGenerator, first_difference, follow, random_commands,
                                  replicated_part, source_url)
 from testing.resp import info
@@ -201,7 +201,7 @@ def read_as_kvrocks_allows(client):
     return values
 
 
-def test_a_migration_from_kvrocks_loses_nothing(node, chance, tmp_path):
+def test_a_migration_from_kvrocks_loses_nothing(node, chance, journals, tmp_path):
     """Kvrocks can neither pause nor notify, so an import must fail while it still takes writes."""
     source = Reference(binary=paths.peer("kvrocks"))
     source.start(command=[source.binary, "--port", str(source.port), "--bind", "127.0.0.1", "--dir", source.folder,
@@ -230,10 +230,12 @@ def test_a_migration_from_kvrocks_loses_nothing(node, chance, tmp_path):
         for counter in counters:
             counter.finish()
         assert running.finish() == 0 and " keys compared, 0 differences" in running.said()
+        running.await_line("BITFIELD reads other numbers")
     expect_all_writes(node, counters)
     ours, theirs = read_as_kvrocks_allows(redis_diff.Client(node.port, 2)), read_as_kvrocks_allows(writer)
     assert ours == theirs, first_difference(ours, theirs)
 
+    forget_migration(journals)
     assert source.command("PFADD", "visitors", 1) == 1
     assert "cannot import the type hyperloglog" in refusal(ctl("import", "--flush", "--yes", url, node=node))
 

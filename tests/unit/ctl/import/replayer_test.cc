@@ -74,9 +74,8 @@ TEST(HoldExpiry, HoldsTimesOfFieldsAndOfSeveralKeys) {
 }
 
 TEST(TranslateCommand, ClampsTheLowestCountOfLrem) {
-  ImportReport report(/*keep_going=*/false);
   Args command = {"LREM", "k", "-9223372036854775808", "v"};
-  EXPECT_TRUE(TranslateCommand(&command, &report));
+  EXPECT_TRUE(TranslateCommand(&command));
   EXPECT_EQ(command, (Args{"LREM", "k", "-9223372036854775807", "v"}));
 }
 
@@ -98,8 +97,13 @@ TEST(ParseSource, ParsesUrls) {
   EXPECT_EQ(parse("redis://[::1]"), "  ::1:6379");
   EXPECT_EQ(parse("redis://:p%40:%2f@host:1"), " p@:/ host:1");
   EXPECT_EQ(parse("redis://user:p@ss@host:1"), "user p@ss host:1");
-  EXPECT_EQ(parse("http://host:1"), "http:// is not supported; use redis://, or rediss:// for TLS");
-  EXPECT_EQ(parse("redis://host:x"), "\"host:x\" is not host:port");
+  EXPECT_EQ(parse("redis://host:1/0"), "  host:1");
+  EXPECT_EQ(parse("redis://host:1/2"),
+            "an import copies all databases, so end the URL after the port");
+  for (const char* url : {"http://host:1", "redis://host:x", "redis://:secret", "u:secret@host:1",
+                          "redis://u:secret:1", "redis://host?password=secret"}) {
+    EXPECT_TRUE(parse(url).starts_with("the source is neither a file nor")) << url;
+  }
 }
 
 }  // namespace
