@@ -505,8 +505,8 @@ Status ServerImport::Check() {
 
 Status ServerImport::CheckSource(SourceServer* source, const std::string& info) {
   const std::string stream = InfoField(info, "master_replid");
-  source_names_.insert(source->address().address.ToString());
-  if (!stream.empty()) source_names_.insert(stream);
+  source_names_.insert({source->address().address.ToString(), InfoField(info, "run_id"), stream});
+  source_names_.erase("");
   bool is_target = target_->LeaderHasStream(stream);
   if (SourceIsKiwi()) {
     KIWI_ASSIGN_OR_RETURN(const std::string fingerprint, source->RecognizeKiwi());
