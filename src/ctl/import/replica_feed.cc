@@ -292,7 +292,7 @@ class ReplicaFeed final : public Feed {
   // Forwards the commands that have arrived, until the pipeline is full.
   Status ForwardAll();
   Status CountChange(const Command& command);
-  // Returns true if the command deletes only keys or fields that are due. Call this before forwarding it.
+  // Returns true if the command deletes only keys or fields that expire about now. Call this before forwarding it.
   Result<bool> IsExpiry(const Command& command);
   // Acknowledges the position to the source, and prints the lag.
   void Report();
@@ -415,22 +415,23 @@ Status ReplicaFeed::CountChange(const Command& command) {
 }
 
 Result<bool> ReplicaFeed::IsExpiry(const Command& command) {
-  Command question;
-  if (command.size() == 2 &&
-      (EqualsLower(command[0], "del") || EqualsLower(command[0], "unlink"))) {
-    question = {"PEXPIRETIME", command[1]};
-  } else if (command.size() > 2 && EqualsLower(command[0], "hdel")) {
-    question = {"HPEXPIRETIME", command[1], "FIELDS", std::to_string(command.size() - 2)};
-    question.insert(question.end(), command.begin() + 2, command.end());
-  } else {
-    return false;
+  if (command.size() < 2) return false;
+  const uint64_t db = replayer_->db();
+  if (EqualsLower(command[0], "del") || EqualsLower(command[0], "unlink")) {
+    KIWI_ASSIGN_OR_RETURN(
+        const auto keys, ReadKeyStates(pipeline_, db, {command.begin() + 1, command.end()}, {}, 0));
+    return std::ranges::all_of(keys, [this](const KeyState& key) {
+      return Difference({}, key, clock_->WallMs()).empty();
+    });
   }
-  KIWI_ASSIGN_OR_RETURN(const Value reply, pipeline_->Ask(replayer_->db(), question));
-  const auto is_due = [this](const Value& time) {
-    return time.integer && time.number() != -1 &&
-           ReleasedTime(time.number()) <= clock_->WallMs() + kExpiryToleranceMs;
-  };
-  return reply.list ? std::ranges::all_of(reply.items, is_due) : is_due(reply);
+  if (!EqualsLower(command[0], "hdel")) return false;
+  Command question = {"HPEXPIRETIME", command[1], "FIELDS", std::to_string(command.size() - 2)};
+  question.insert(question.end(), command.begin() + 2, command.end());
+  KIWI_ASSIGN_OR_RETURN(const Value times, pipeline_->Ask(db, question));
+  return times.list && std::ranges::all_of(times.items, [this](const Value& time) {
+           return time.number() != -1 &&
+                  ReleasedTime(time.number()) <= clock_->WallMs() + kExpiryToleranceMs;
+         });
 }
 
 Result<uint64_t> ReplicaFeed::AskOffset() {

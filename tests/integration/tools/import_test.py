@@ -509,6 +509,15 @@ def test_following_proves_without_a_pause_that_the_source_is_quiet(write, node, 
     assert "cmdstat_client|pause" not in info(reference, "commandstats")
 
 
+def test_fields_that_expire_are_no_writes(node, start_node):
+    source = start_node()
+    source.client().pipeline([("HSETEX", key, "PX", 20 * i, "FIELDS", 1, i, 1)
+                              for i in range(1, 1000) for key in ("shared", f"own{i}")])
+    with Import(node, source) as run:
+        run.wait_close()
+        assert run.stop() == 0, run.said()
+
+
 @pytest.mark.parametrize("psync", [True, False])
 def test_a_replica_without_its_master_is_never_caught_up(psync, node, start_reference, tmp_path):
     master, replica = start_reference(NO_DELAY), start_reference(NO_DELAY)

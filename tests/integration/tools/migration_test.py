@@ -38,7 +38,8 @@ class PortableGenerator(ReplicatedGenerator):
         command = [b"0.002" if word == b"0.001" else word for word in super().command() or ()]
         words = [word.lower() for word in command]
         unportable = (
-            b"zrangestore" in words or  # It can crash Redis 6.2.6.
+            b"zrangestore" in words or  # It can crash Redis 6.2.6, as can a huge offset of SETRANGE.
+            words[:1] == [b"setrange"] and len(b"".join(words[2:3])) > 18 or
             words[:1] == [b"lset"] and len(b"".join(words[2:3])) > 9)  # Newer servers cut the index to 32 bits.
         return None if unportable else command
 
