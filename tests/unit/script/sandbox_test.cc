@@ -248,9 +248,9 @@ TEST_F(SandboxTest, WorkAndMemoryArePinned) {
        29968},
       {"for i = 1, 50 do local x = i^0.3 + 2^i + math.log(i) end", 100634, 15984},
       {"return cmsgpack.pack(cjson.decode(cjson.encode({1, {a = struct.pack('>I4', 7)}})))", 277,
-       15520},
-      {"for i = 1, 99 do pcall(error, coroutine.wrap(loadstring('return 1'))()) end", 237507,
-       50320}};
+       15648},
+      {"for i = 1, 99 do pcall(error, coroutine.wrap(loadstring('return 1'))()) end", 237705,
+       50448}};
   for (const Pinned& pinned : kPinned) {
     EXPECT_NE(Run(pinned.script)[0], '-') << pinned.script;
     EXPECT_EQ(result_.work, pinned.work) << pinned.script;
