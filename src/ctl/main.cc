@@ -466,8 +466,9 @@ class CommandLine {
       KIWI_RETURN_IF_ERROR(EnableTls(flags, &import_.source_connect));
     }
     if (tls_) return EnableTls(tls_flags_, &connection_.connect);
-    if (!tls_flags_.given() || uses_raft_ports_ || (source_tls && !source_tls_flags_.given()))
-      return {};
+    const bool flags_are_used =
+        (uses_raft_ports_ && void_position_.empty()) || (source_tls && !source_tls_flags_.given());
+    if (!tls_flags_.given() || flags_are_used) return {};
     return {StatusCode::kInvalidArgument,
             "--cacert, --cert, --key, --sni and --insecure need --tls"};
   }
@@ -706,7 +707,8 @@ class CommandLine {
 
     add("--plan", recover_.plan, "HASH", "Carry out the plan if it has this hash; overrides --yes");
     add("--void", void_position_, "INDEX:RECORD", "Skip the record at which the cluster is stuck")
-        ->excludes("--from", "--from-node", "--empty", "--set-password-file", "--waive");
+        ->excludes("--from", "--from-node", "--empty", "--set-password-file", "--waive")
+        ->excludes("--shard", "--lost", "--generation", "--plan", "address");
     AddKeyOptions(command);
   }
 

@@ -186,6 +186,8 @@ def test_the_cluster_waits_for_a_member_that_is_down(start_cluster, remedy):
         return
     if remedy == "consent":
         assert "not stuck at" in ctl("recover", "--yes", "--void", "1:0", node=node).stderr
+        for ignored in ["--shard", 2], ["--plan", "0"]:
+            assert ctl("recover", "--yes", "--void", position, *ignored, node=node).returncode == 1
         succeeded(ctl("recover", "--yes", "--void", position, node=node))
         wait_voided(cluster.alive(), 1)
     absent.start(wait=False)
