@@ -1,7 +1,7 @@
 // The server's configuration. Each source overrides the earlier ones: the defaults, a file, the environment, the command
 // line, CONFIG SET. A feature gets its options as the struct that its rows describe (option.h):
 //
-//   config->Follow(FeedRows, [&](const FeedOptions& options) { feed.SetOptions(options); });
+//   config->Follow(DefragmenterRows, [&](const auto& options) { defragmenter.SetOptions(options); });
 //
 // CONFIG SET changes all named options or none. It parses and checks the values, makes them visible, and calls the
 // listeners. Changes that go through the Raft log come last, because they cannot be undone. After an error, it restores

@@ -102,8 +102,8 @@ config::Rows DefragmenterRows(Defragmenter::Options& o) {
 
 void Defragmenter::AddStats(metrics::Report& out) const {
   metrics::Rows(out, metrics::kInfoMemory).Field("active_defrag_running", percent());
-  const metrics::Rows rows(out, metrics::kInfoStats);
-  rows.Field("active_defrag_hits", hits());
+  const metrics::Rows rows(out, metrics::kInfoStats | metrics::kPageRuntime);
+  rows.Resettable("active_defrag_hits", hits());
   rows.Zeros({"active_defrag_misses", "active_defrag_key_hits", "active_defrag_key_misses",
               "total_active_defrag_time", "current_active_defrag_time"});
 }

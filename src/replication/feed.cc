@@ -369,7 +369,7 @@ void AddMasterLinkStats(const commands::ClusterState& cluster, uint64_t offset,
     rows.Field("master_link_down_since_seconds", heard ? leader->lag_s : -1);
   }
   rows.Constant("slave_priority", 100);
-  rows.Constant("slave_read_only", 1);
+  rows.Field("slave_read_only", cluster.enabled);  // Otherwise a follower forwards writes.
   rows.Constant("replica_announced", 1);
 }
 

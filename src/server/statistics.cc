@@ -154,12 +154,12 @@ void AddSocketStats(Components& parts, metrics::Report& out) {
   const metrics::Rows output = rows.With("direction", "out");
   constexpr metrics::Metric kBytes = {"kiwi_network_bytes_total",
                                       "Bytes received from and sent to clients."};
-  input.Counter("total_net_input_bytes", kBytes, totals.bytes_in);
-  output.Counter("total_net_output_bytes", kBytes, totals.bytes_out);
+  input.Resettable("total_net_input_bytes", kBytes, totals.bytes_in);
+  output.Resettable("total_net_output_bytes", kBytes, totals.bytes_out);
   constexpr metrics::Metric kCalls = {"kiwi_socket_calls_total",
                                       "Read and write calls on client sockets."};
-  input.Counter("total_reads_processed", kCalls, totals.reads);
-  output.Counter("total_writes_processed", kCalls, totals.flushes);
+  input.Resettable("total_reads_processed", kCalls, totals.reads);
+  output.Resettable("total_writes_processed", kCalls, totals.flushes);
   rows.Zeros({"latest_fork_usec", "total_forks", "io_threaded_reads_processed",
               "io_threaded_writes_processed", "reply_buffer_shrinks", "reply_buffer_expands"});
 }

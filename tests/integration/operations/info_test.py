@@ -99,6 +99,13 @@ def test_every_field_has_a_source():
     assert not unfilled, " ".join(unfilled)
 
 
+def test_resetstat_restarts_the_traffic():
+    client = Server().start().client()
+    ok(client.command("SET", "a", "x" * 100000))
+    ok(client.command("CONFIG", "RESETSTAT"))
+    assert int(info(client, "stats")["total_net_input_bytes"]) < 1000
+
+
 def test_aof_is_enabled_if_the_log_is_on_disk():
     for args, enabled in (({}, "1"), ({"storage.backend": "memory"}, "0")):
         assert info(Server(args).start().client(), "persistence")["aof_enabled"] == enabled
