@@ -11,8 +11,6 @@ namespace kiwi::request {
 using runtime::FailureKind;
 using runtime::Priority;
 
-namespace {}  // namespace
-
 Breaker::Breaker(const BreakerSettings& settings) : circuit_(settings.circuit) {
   StoreLimits(settings);
 }

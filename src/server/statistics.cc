@@ -15,6 +15,7 @@
 
 #include "base/build.h"
 #include "config/config.h"
+#include "config/table.h"
 #include "metrics/report.h"
 #include "server/components.h"
 #include "server/service.h"
@@ -314,8 +315,11 @@ std::string Warnings(Components& parts) {
 }
 
 void AddSettingsStats(Components& parts, metrics::Report& out) {
-  if (const metrics::Rows rows(out, metrics::kInfoMemory); rows)
-    rows.Field("maxmemory_policy", parts.view.config->GetText("maxmemory-policy"));
+  if (const metrics::Rows rows(out, metrics::kInfoMemory); rows) {
+    const keyspace::Setting& policy = *keyspace::FindSetting("maxmemory-policy");
+    const int64_t in_force = parts.engine->keyspace().Get(policy.value);
+    rows.Field("maxmemory_policy", config::ParseNumber(policy.row, in_force)->text);
+  }
   if (const metrics::Rows rows(out, metrics::kInfoRaft); rows)
     rows.Field("warnings", Warnings(parts));
   const metrics::Rows rows(out, metrics::kPageRuntime);

@@ -478,7 +478,9 @@ size_t GroupReaders(const Object& object, std::string_view queue) {
 
 // Returns the time until the next entry can become idle enough for CLAIM, or 0 without CLAIM.
 int64_t MsUntilClaimable(Args args, const Db& db) {
-  constexpr int64_t kIntervalMsMin = 100;
+  constexpr int64_t kScannedPerMs =
+      20;  // Each check scans all pending entries, so long lists wait.
+  int64_t interval_ms = 100;
   const ReadArgs read = ParseRead(args, /*grouped=*/true);
   if (!read.claim_idle_ms || !read.error.empty()) return 0;
   int64_t wait_ms = *read.claim_idle_ms;  // For entries that are delivered from now on.
@@ -487,12 +489,13 @@ int64_t MsUntilClaimable(Args args, const Db& db) {
     if (object == nullptr || object->type() != keyspace::Type::kStream) continue;
     const StreamGroup* const group = StreamOf(*object).FindGroup(read.group);
     if (group == nullptr) continue;
+    interval_ms += static_cast<int64_t>(group->pending().size()) / kScannedPerMs;
     group->pending().ForEach([&](const PendingEntry& entry) {
       const int64_t left_ms = *read.claim_idle_ms - IdleMs(db, entry);
       if (left_ms > 0) wait_ms = std::min(wait_ms, left_ms);
     });
   }
-  return std::max(wait_ms, kIntervalMsMin);
+  return std::max(wait_ms, interval_ms);
 }
 
 uint64_t LastId(const Object& stream) {

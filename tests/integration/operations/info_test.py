@@ -106,6 +106,13 @@ def test_resetstat_restarts_the_traffic():
     assert int(info(client, "stats")["total_net_input_bytes"]) < 1000
 
 
+def test_a_follower_shows_the_policy_in_force(start_cluster):
+    cluster = start_cluster()
+    ok(cluster.leader().command("CONFIG", "SET", "maxmemory-policy", "allkeys-lru"))
+    client = cluster.followers()[0].client()
+    wait_until("the follower has it", lambda: info(client, "memory")["maxmemory_policy"] == "allkeys-lru")
+
+
 def test_aof_is_enabled_if_the_log_is_on_disk():
     for args, enabled in (({}, "1"), ({"storage.backend": "memory"}, "0")):
         assert info(Server(args).start().client(), "persistence")["aof_enabled"] == enabled
