@@ -72,7 +72,7 @@ bool GlobMatch(std::string_view pattern, std::string_view text, bool ignore_case
   size_t p = 0;
   size_t t = 0;
   size_t after_star = kNoStar;  // position in the pattern after the latest star
-  size_t star_text = 0;         // position in the text that is tried against it
+  size_t star_text = 0;         // position in the text where that star's match ends
   size_t steps = 0;
   const size_t usual = 4 * (pattern.size() + text.size());
   bool matches = true;

@@ -137,7 +137,7 @@ void LogLine(size_t module, LogLevel level, std::string line) {
 
 namespace {
 
-// Further fields become part of the event, because making names unique takes cubic time.
+// Fields beyond this many are appended to the event text, because making names unique takes cubic time.
 constexpr size_t kLogFieldsMax = 64;
 
 struct LogField {

@@ -30,7 +30,7 @@ bool ParseDouble(std::string_view text, double* value);
 // 1024, and so on.
 bool ParseMemorySize(std::string_view text, uint64_t* bytes);
 
-// Writes at `out`, without a terminator, and returns the end.
+// Writes the decimal digits at `out`, without a terminator, and returns their end.
 inline char* FormatInt64(char* out, int64_t value) {
   return std::to_chars(out, out + kMaxInt64Chars, value).ptr;
 }

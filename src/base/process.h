@@ -18,7 +18,7 @@ void ReleaseFreeMemory();
 // Removes secrets from what `ps` and /proc show of this process. Call these functions before threads
 // start.
 
-// Replaces a secret argument. One byte long, so that it fits in place of any secret.
+// The text shown instead of a secret argument. One byte long, so that it fits in place of any secret.
 inline constexpr std::string_view kMaskedArgument = "*";
 
 // Overwrites each argument of main() in `argv` with the text at the same index in `shown`, which is

@@ -18,9 +18,9 @@ std::string_view AddressBytes(const void* bytes, size_t size) {
   return {static_cast<const char*>(bytes), size};
 }
 
-// Every connection starts out silent, so a quarter of the places is reserved for silent ones.
-// Otherwise unauthenticated talkers could fill all places, and each new connection would be evicted
-// before its first byte.
+// Silent connections are evicted only while they are at least a quarter of the unauthenticated ones. Every
+// connection starts out silent, so an attacker whose connections all send bytes could otherwise get each new
+// client evicted before its first byte.
 Evictable::Stage StageToEvict(std::span<const Evictable> connections) {
   using Stage = Evictable::Stage;
   const auto silent = std::ranges::count(connections, Stage::kSilent, &Evictable::stage);
@@ -58,7 +58,7 @@ Evictable::Stage Evictable::StageOf(int fd) {
   tcp_info info{};
   socklen_t length = sizeof info;
   const bool known = ::getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &length) == 0;
-  // The count of received bytes would not do, because it includes a FIN.
+  // Count data segments, because tcpi_bytes_received also counts a FIN.
   return known && info.tcpi_data_segs_in > 0 ? Stage::kTalking : Stage::kSilent;
 }
 

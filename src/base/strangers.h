@@ -17,9 +17,9 @@ using PeerSource = uint64_t;
 // Returns the source of a connected socket. Unix sockets and broken connections share one source.
 PeerSource SourceOf(int fd);
 
-// Slows down password guessing. A source may fail ten times in a burst, and then ten times per
-// second. Beyond that, replies to its logins are delayed. Successful logins are delayed too, or a
-// guesser could take silence for a refusal. No login is refused or delayed by more than
+// Slows down password guessing. A source may fail ten times in a burst, and then ten times per second.
+// Beyond that, replies to its logins are delayed. That includes successful logins, or a guesser would
+// know from a late reply that the password was wrong. No login is refused or delayed by more than
 // kDelayMsMax, so nobody can lock others out. Thread-safe, and of fixed size.
 class LoginThrottle {
  public:
@@ -36,7 +36,7 @@ class LoginThrottle {
  private:
   const uint64_t seed_;
   Mutex mu_;
-  // The time at which a source's failures are paid off. Sources with the same hash share an element.
+  // Indexed by the hash of a source: when its penalty ends. Each failed login adds kFailureMs.
   std::array<int64_t, 4096> paid_off_ms_ KIWI_GUARDED_BY(mu_) = {};
 };
 

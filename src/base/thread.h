@@ -36,7 +36,7 @@ template <typename Run>
 // Tells a function whether its thread may block on a contended lock, on the disk, or on long work.
 // Net loops must not block, nor may a thread that holds keyspace stripes (ThreadMayBlock).
 //
-// This describes the thread. Slow work is marked by runtime::Affinity for a task, and by
+// MayBlock describes the thread, not the work. Slow work is marked by runtime::Affinity for a task, and by
 // raft::Proposal::slow for a write.
 enum class MayBlock : bool { kNo, kYes };
 
@@ -52,21 +52,21 @@ class ServiceThread {
   explicit ServiceThread(size_t tasks_max = 4096) : tasks_max_(tasks_max) {}
   ~ServiceThread() { Stop(); }
 
-  // Calls `tick` every `period_ms`, and soon after each Wake. Tasks that were posted earlier run now. After a
-  // success, further calls do nothing. Start and Stop must not run at the same time.
+  // Starts the thread, which runs posted tasks and calls `tick` every `period_ms` and soon after each Wake.
+  // Does nothing if the thread has been started. Start and Stop must not run at the same time.
   Status Start(const std::string& name, int64_t period_ms, std::function<void()> tick);
   // Starts without periodic work.
   Status Start(const std::string& name) {
     return Start(name, /*period_ms=*/3'600'000, [] {});
   }
-  // Runs `loop` instead of tasks and ticks. It must return soon after Sleep has returned false.
+  // Starts the thread with `loop` instead of tasks and ticks. `loop` must return soon after Sleep returns false.
   Status StartLoop(const std::string& name, std::function<void()> loop);
   // Finishes the current task and drops the others. Idempotent.
   void Stop();
 
   // Queues a task. Returns false if `tasks_max` tasks are waiting, or after Stop.
   bool Post(std::function<void()> task);
-  // Returns a handler that queues each request for `answer`. It replies with kBusy if it cannot.
+  // Returns a handler that runs `answer` on this thread for each request. It replies with kBusy if Post fails.
   std::function<void(std::string, Reply)> Handler(
       std::function<Result<std::string>(const std::string&)> answer);
   void Wake();

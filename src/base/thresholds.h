@@ -1,5 +1,5 @@
-// The sizes at which a command switches to other code. A size may change where and when work runs,
-// but never what it does.
+// The sizes at which a command takes another code path. A threshold may change where and when work runs,
+// but never its result.
 //
 // The matrix test (tests/integration/matrix) reads this file and runs every command on both sides
 // of each threshold. Put a new threshold below the heading of its unit, as `N` or `N << M`.
@@ -23,7 +23,7 @@ inline constexpr size_t kNoteEachMax = 4096;
 
 // A larger value is stored outside its object, because a page of up to 32 objects is written whole.
 inline constexpr size_t kInlineValueMax = 1536;
-// A string of at most this size is always copied into the reply at once.
+// A string of at most this size is always copied into the reply under the lock, without a cursor.
 inline constexpr size_t kNotWorthCursor = 4 << 10;
 // A net loop runs a call whose arguments and values together have at most this size.
 inline constexpr size_t kSmallValueBytes = 8 << 10;
@@ -31,9 +31,9 @@ inline constexpr size_t kSmallValueBytes = 8 << 10;
 inline constexpr size_t kMaxBytesOnLoop = 64 << 10;
 // A read copies at most this much under its locks, and defers the rest of its reply.
 inline constexpr size_t kMaxBytesAtOnce = 1 << 20;
-// A pass ends when its replies exceed this size, so that they can be sent.
+// A pass over a connection's requests ends when its replies exceed this size, so that they can be sent.
 inline constexpr size_t kPassReplyBytesMax = 1 << 20;
-// The reaper frees larger values, since returning a megabyte may take a hundred microseconds.
+// Larger values are freed in the background (Reaper), since freeing a megabyte may take 100 microseconds.
 inline constexpr size_t kFreeInlineMaxBytes = 1 << 20;
 
 // --- arguments: of a command ---
@@ -61,7 +61,7 @@ inline constexpr size_t kUploadBytesMin = 2 << 20;
 
 // --- commands: of a pipeline or a transaction ---
 
-// A net loop runs this many calls of a pass that are short only because their values are small.
+// In one pass, a net loop runs at most this many calls that count as short only because their values are small.
 inline constexpr size_t kSmallCallsMax = 32;
 // A pass may attach this many reads to its writes.
 inline constexpr size_t kAttachedReadsMax = 128;

@@ -93,7 +93,7 @@ void LogTraceStage(size_t module, std::string_view id, std::string line) {
   KeepTraceLine(id, kLogModules[module], line);
   if (!LogEnabled(module, LogLevel::kInfo) || !Traces().MayLog()) return;
   line.append(" trace=").append(id);
-  // The line already has the id.
+  // Hide the current trace from LogLine, which would append the id a second time.
   const std::string* const before = std::exchange(t_trace, nullptr);
   LogLine(module, LogLevel::kInfo, std::move(line));
   t_trace = before;

@@ -58,8 +58,8 @@ struct TraceLine {
   std::string text;
 };
 
-// Records a stage of a traced request, and logs it at kInfo. Logging is rate-limited, so that
-// clients cannot fill the disk. Requests that yield spans have no such lines.
+// Records a stage of a traced request, and logs it at kInfo, rate-limited so that clients cannot fill the
+// disk. Does nothing if spans are enabled and `id` is a W3C traceparent.
 void LogTraceStage(size_t module, std::string_view id, std::string line);
 void KeepTraceLine(std::string_view id, std::string_view module, std::string_view text);
 // Returns the retained lines of a request, oldest first.
@@ -82,11 +82,11 @@ struct SpanContext {
 // Returns nullopt unless `text` is a valid traceparent.
 std::optional<SpanContext> ParseTraceParent(std::string_view text);
 std::string FormatTraceParent(const SpanContext& context);
-// Returns a random, non-zero span id, or half of a trace id. Thread-safe.
+// Returns a random, non-zero number for use as a span id or as half of a trace id. Thread-safe.
 uint64_t RandomSpanId();
 
 struct Span {
-  // The names must be string literals.
+  // The attribute names must be string literals.
   using Attributes = std::vector<std::pair<std::string_view, std::variant<int64_t, std::string>>>;
   enum class Kind : uint8_t { kInternal = 1, kServer = 2 };  // OpenTelemetry's values
 

@@ -62,13 +62,13 @@ class LinkFaults {
  public:
   explicit LinkFaults(uint64_t seed = 1, Clock* clock = &SystemClock());
 
-  uint64_t Inject(const LinkFaultRule& rule);  // the rule's id, from 1 on, never used again
+  uint64_t Inject(const LinkFaultRule& rule);  // returns the rule's id; ids are never reused
   std::vector<LinkFaultEntry> List() const;    // ascending by id
   bool Clear(uint64_t id);                     // false: no such rule
   // Returns the last kEventsKept commands and the last kEventsKept affected messages, oldest first.
   // They are kept apart, so that a flood of messages cannot push out the commands.
   std::vector<LinkFaultEvent> Events() const;
-  // Let other kinds of faults (crash, pause, …) share the sequence of ids and the event log.
+  // TakeId and Record let other kinds of faults (crash, pause, …) share the rule ids and the event log.
   uint64_t TakeId();
   void Record(std::string what, uint64_t from, uint64_t to);
 

@@ -33,7 +33,7 @@ void RunPoison(std::span<const std::string_view> args) {
     if (!arg.starts_with(kPrefix)) continue;
     const rlimit no_core_dump{};
     setrlimit(RLIMIT_CORE, &no_core_dump);
-    std::fputs("fault injected kind=poison\n", stderr);  // The log's queue dies with the process.
+    std::fputs("fault injected kind=poison\n", stderr);  // Bypasses KIWI_LOG.
     const std::string_view effect = arg.substr(kPrefix.size());
     if (effect == "hang") Hang();
     if (effect == "spin") Spin();

@@ -21,7 +21,7 @@ class Blob final : public PiecedBody {
   std::string_view bytes() const { return {data_, size_}; }
   size_t size() const override { return size_; }
 
-  // Keeps the existing bytes; new ones are undefined. With `exact`, leaves no spare capacity.
+  // Resizes the blob, keeping existing bytes; new ones are undefined. With `exact`, leaves no spare capacity.
   // Otherwise growth is amortised O(1).
   void Resize(size_t size, bool exact);
   // Call before changing [offset, offset + size). The range may extend past the end.

@@ -36,27 +36,27 @@ class Body {
   Body(const Body&) = delete;
   Body& operator=(const Body&) = delete;
 
-  // The stripe that guards the body. It changes only while both the old and the new stripe are held
-  // exclusively, so it is stable for a thread that holds the stripe that it names.
+  // Returns the stripe that guards the body. A move to another stripe holds both stripes exclusively, so the
+  // result stays valid while the caller holds the returned stripe.
   int home() const { return home_.load(std::memory_order_acquire); }
   void set_home(int stripe) {
     home_.store(static_cast<uint8_t>(stripe), std::memory_order_release);
   }
 
   virtual size_t memory_bytes() const = 0;
-  // Returns the number of elements, or of bytes for one block. It is equal on all nodes.
+  // Returns the number of elements, or of bytes for a Blob. The result is equal on all nodes.
   virtual size_t size() const = 0;
-  // The number of allocations decides whether the reaper frees the body.
+  // Returns about how many allocations the body has. A body with many is freed in the background.
   virtual size_t allocation_count() const = 0;
   virtual Body* Clone(int home) const = 0;
   // Returns null unless the value is a hash in which a field has a time to live.
   virtual const FieldExpiries* field_expiries() const { return nullptr; }
-  // Offers some dozens of allocations to `move`, from the element `first` on. Returns where to continue, or 0 at the
-  // end. The stripe is held exclusively, and the body is not shared.
+  // Passes a few dozen allocations to `move`, starting at element `first`. Returns the element to continue from,
+  // or 0 at the end. Requires the stripe, exclusively, and a body that is not shared.
   virtual size_t Defrag(size_t /*first*/, MoveBlock /*move*/) { return 0; }
 
-  // A lookup takes several dependent cache misses. Each step prefetches what the next one reads,
-  // and the last one prefetches the element. `element_hash` uses the keyspace's seed.
+  // Looking up an element takes several dependent cache misses. Each step of Prefetch loads what the next step
+  // reads, and the last step loads the element. `element_hash` uses the keyspace's seed.
   static constexpr int kPrefetchSteps = 3;
   virtual void Prefetch(uint64_t /*element_hash*/, int /*step*/) const {}
 

@@ -31,8 +31,8 @@ struct Cause {
   mutable std::array<KeyEvent, 2> reported = {};  // for the next change (commands::ReportEvents)
   mutable ChangeListener* at_end = nullptr;       // its OnCommandDone is called after the handler
   mutable uint64_t last_key = 0;                  // hash of the key that it changed last
-  // Non-null while commands are followed (Keyspace::FollowCommands). If the arguments do not
-  // determine the result, the handler adds equivalent commands here.
+  // Non-null while Keyspace::FollowCommands is on. A handler whose result does not follow from its arguments
+  // adds deterministic commands with the same effect here.
   std::vector<std::vector<std::string>>* effects = nullptr;
   mutable std::vector<std::string_view> fields = {};  // See commands::ReportFields.
 };
@@ -50,10 +50,10 @@ struct KeyChange {
 // Describes expired fields that a command has removed from a live hash, before its own changes.
 struct ExpiredFields {
   size_t count = 0;
-  bool followed = false;  // Commands are followed, so `names` is filled.
+  bool followed = false;  // `names` is filled (see Edit::followed).
   std::vector<std::string> names;
   bool overwritten = false;  // The command has given them new values.
-  bool with_key = false;     // The command has deleted all other fields. There are no names.
+  bool with_key = false;     // The key went with its last live field. `names` is empty.
 };
 
 // Notified of changes by the applier, which holds the command's stripes exclusively. Must be quick
@@ -64,12 +64,12 @@ class ChangeListener {
   virtual void OnKeyChanged(const KeyChange& change) = 0;
   // An expired key was removed. It was already invisible, so this does not count as a change.
   virtual void OnKeyExpired(int /*db*/, std::string_view /*key*/) {}
-  // A hash was removed because all its fields had expired. That is no change, either.
+  // A hash was removed because all its fields had expired. This does not count as a change of the key.
   virtual void OnHashExpired(int db, std::string_view key) { OnKeyExpired(db, key); }
   // OnKeyChanged follows this call.
   virtual void OnFieldsExpired(int /*db*/, std::string_view /*key*/,
                                const ExpiredFields& /*fields*/) {}
-  // See Cause::at_end. `db` is the command's, and its stripes are still held.
+  // Called after the handler if Cause::at_end is this listener. The command's stripes in `db` are still held.
   virtual void OnCommandDone(const Db& /*db*/) {}
   // A command, a transaction or a script was applied as a whole.
   virtual void OnRecordApplied() {}
@@ -89,7 +89,7 @@ class ChangeListener {
 // and notifies the listener at the end.
 class CommandCall {
  public:
-  // `access` is that of the log entry, or of the read that runs the script.
+  // `access` comes from the log entry, or from the read command that runs the script.
   CommandCall(Keyspace& keyspace, int db, const AccessContext& access, const Cause& cause);
   ~CommandCall();
   CommandCall(const CommandCall&) = delete;
@@ -107,8 +107,8 @@ class CommandCall {
 // node, and not replicated.
 class SlotWatch {
  public:
-  // The applier calls a listener for all slots, while it holds their stripes exclusively. The listener must take
-  // no stripe.
+  // The applier calls the listener for writes to any slot, while it holds their stripes exclusively. The listener
+  // must take no stripe lock.
   class Listener {
    public:
     virtual ~Listener() = default;

@@ -44,7 +44,7 @@ class CheckpointWriter final : public ObjectSaver {
   Status Run(const CheckpointPace& pace);
   // Makes a running Run end soon with kAborted. Thread-safe.
   void Cancel() { cancelled_.store(true, std::memory_order_relaxed); }
-  // Hands the keyspace to another writer. Requires all stripes, exclusively, and no running Run.
+  // Detaches from the keyspace so that another writer can take over. Requires all stripes, exclusively, and no Run.
   void Detach();
 
   // See Checkpointer::FallsBehind.
@@ -92,7 +92,7 @@ class CheckpointWriter final : public ObjectSaver {
   Status Append(BlockKind kind, std::string_view contents, bool continues = false)
       KIWI_REQUIRES(write_mu_);
   Status CheckCancelled() const;
-  // Returns when the walk may go on. Meanwhile it writes the full portions of the queue.
+  // Pauses the walk as `pace_` asks, and meanwhile writes the full portions of the queue.
   Status KeepPace() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   void Forget();
 
@@ -129,7 +129,7 @@ class CheckpointWriter final : public ObjectSaver {
 
   Mutex waiting_mu_;  // taken with stripes held
   ValueEncoder queue_encoder_ KIWI_GUARDED_BY(waiting_mu_);
-  // Values that the applier has saved. Each portion is written at once.
+  // The queue: old values that the applier has saved, in portions that each take one write.
   std::deque<std::string> portions_ KIWI_GUARDED_BY(waiting_mu_);
   std::deque<LargeValue> large_ KIWI_GUARDED_BY(waiting_mu_);
   std::atomic<size_t> waiting_bytes_{0};  // size of portions_; written under waiting_mu_
@@ -224,9 +224,9 @@ void CheckpointWriter::SaveObject(uint32_t database_id, const Object& object) {
   }
 }
 
-// Makes the applier wait for one portion, not for the whole queue. The applier writes that portion
-// itself if it can, because the writer's thread may be waiting for the applier's stripe. It polls
-// the lock, because that thread could otherwise keep re-acquiring it until the queue is empty.
+// Makes the applier wait for one portion, not for the whole queue. The applier writes that portion itself if it
+// can, because the writer's thread may be waiting for the applier's stripe. It polls write_mu_ instead of
+// blocking, because the writer's thread could keep re-acquiring the mutex until the queue is empty.
 void CheckpointWriter::ShrinkQueue() {
   while (waiting_bytes_.load(std::memory_order_relaxed) > options_.queue_bytes_max) {
     if (!write_mu_.TryLock()) {
@@ -540,13 +540,13 @@ struct Checkpointer::Impl {
   CondVar ended;
   storage::Files* files KIWI_GUARDED_BY(mu);
   std::shared_ptr<CheckpointWriter> writer KIWI_GUARDED_BY(mu);
-  // The writer, for the applier's lock-free use. Only TakeOver changes it.
+  // Equals writer.get(), so that the applier can read it without `mu`. Only TakeOver changes it.
   const CheckpointWriter* serving;
   Phase phase KIWI_GUARDED_BY(mu) = Phase::kIdle;
   uint64_t begun_index KIWI_GUARDED_BY(mu) = 0;
   int64_t begun_ns KIWI_GUARDED_BY(mu) = 0;
   uint64_t begun_changes KIWI_GUARDED_BY(mu) = 0;  // Keyspace::changes at Begin
-  uint64_t saved_changes KIWI_GUARDED_BY(mu) = 0;  // the same, for the last complete checkpoint
+  uint64_t saved_changes KIWI_GUARDED_BY(mu) = 0;  // as of the last complete checkpoint
   Progress last KIWI_GUARDED_BY(mu);
 };
 
@@ -640,7 +640,7 @@ void Checkpointer::TakeOver(Checkpointer& next, FunctionRef<void()> load) {
     if (impl_->phase == Impl::Phase::kBegun) impl_->phase = Impl::Phase::kGivenUp;
   }
 
-  // The old writer may keep the old keys alive, so destroy it first, with no stripe held.
+  // The old writer may keep the old keys alive, so it is destroyed before the load, with no stripe held.
   auto writer = std::make_shared<CheckpointWriter>(impl_->keyspace, files, impl_->options);
   {
     const StripeLock stripes(*impl_->keyspace, StripeSet::All(), LockMode::kExclusive);

@@ -22,12 +22,12 @@ struct CheckpointMeta {
 
 struct CheckpointOptions {
   size_t written_together_bytes = 256 << 10;  // approximate size of one write
-  // Above this queue size, the applier writes the queue itself.
+  // Limit for old values that the applier has queued for the checkpoint. Above it, the applier writes them itself.
   size_t queue_bytes_max = 64 << 20;
 };
 
-// A running checkpoint calls this after each portion, with the bytes that it has saved before compression, and pauses
-// for the returned nanoseconds. During a pause it still writes what the applier has saved.
+// Throttles a checkpoint. Called after each portion with the uncompressed bytes saved so far; returns the nanoseconds
+// to pause. During a pause, the checkpoint still writes the old values that the applier has queued.
 using CheckpointPace = std::function<int64_t(uint64_t saved_bytes)>;
 
 class Checkpointer {
@@ -59,11 +59,11 @@ class Checkpointer {
   // should then leave writes to another one. Cheap. Must not run concurrently with TakeOver.
   bool FallsBehind() const;
 
-  // Replaces the keyspace's contents by those of `next`'s keyspace, and continues with `next`'s files.
-  // It first frees all keys and then calls `load`, which may fill `next`, so the old and the new keys never
-  // share the memory. All stripes stay locked meanwhile, and readers wait. No mutation and no Begin may
-  // run. A checkpoint that has begun is given up: its Run returns kAborted. At return nothing uses the old
-  // files, and `next` and its keyspace may only be destroyed.
+  // Replaces this keyspace's contents with those of `next`'s keyspace, and switches to `next`'s files.
+  // Frees all old keys before it calls `load`, which may fill `next`, so old and new keys are never in memory
+  // together. All stripes stay locked meanwhile, so readers wait. No mutation and no Begin may run concurrently.
+  // A checkpoint that has begun is abandoned: its Run returns kAborted. On return, nothing uses the old files,
+  // and `next` and its keyspace may only be destroyed.
   void TakeOver(Checkpointer& next, FunctionRef<void()> load = [] {});
 
   struct Progress {
@@ -72,7 +72,7 @@ class Checkpointer {
     uint64_t pages_written = 0;  // by the last or current run
     uint64_t bytes_written = 0;
     int64_t duration_ms = 0;       // of the last complete checkpoint
-    uint64_t unsaved_changes = 0;  // growth of Keyspace::changes since then
+    uint64_t unsaved_changes = 0;  // changes since the last complete checkpoint
     int64_t running_ms = -1;       // age of the checkpoint being written; -1: none
   };
   Progress progress() const;  // any thread

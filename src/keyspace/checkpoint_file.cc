@@ -175,7 +175,7 @@ std::string EncodeHeader(const BlockHeader& header) {
   return out;
 }
 
-// Returns the checksum of a block, whatever checksum its header contains.
+// Computes the checksum of a block. Ignores header.checksum.
 uint64_t ChecksumOf(uint64_t id, BlockHeader header, std::string_view stored) {
   header.checksum = id;
   return Hash64(stored, Checksum64(EncodeHeader(header)));
@@ -218,7 +218,7 @@ Status DecodeContents(uint64_t id, const BlockHeader& header, std::string_view s
           "block " + std::to_string(header.number) + " cannot be decompressed"};
 }
 
-// The first block contains the file's id, so its checksum does not cover that id separately.
+// The file's id is known only after this first block is decoded, so its checksum is computed with id 0.
 Status DecodeMetaBlock(const BlockHeader& header, std::string_view stored, StoredMeta* meta) {
   if (header.kind != BlockKind::kMeta || header.number != 0) {
     return {StatusCode::kCorruption, "not a checkpoint"};

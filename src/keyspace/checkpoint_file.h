@@ -66,7 +66,7 @@ void AppendObjectHead(const Object& object, std::string* out);
 // Returns false if the head is malformed or has an unknown type.
 bool TakeObjectHead(std::string_view* in, ObjectHead* head);
 
-// Outside a page, this byte follows the head and the size of a value that lies inside its object.
+// Marks an inline value that is stored outside a page. It follows the object's head and the value's size.
 inline constexpr std::string_view kValueInside = "\x01";
 
 struct PageHead {
@@ -76,7 +76,7 @@ struct PageHead {
   int depth = 0;
   uint64_t count = 0;  // of objects
 };
-// Leaves out the objects that have a body, and appends nothing if no other remains.
+// Appends a page of the objects that have inline values. Appends nothing if there are none.
 void AppendPage(PageHead head, std::span<const Object* const> objects, std::string* out);
 // Consumes one page, and passes views into the input to `visit`. An object with a malformed value
 // goes to `malformed_value` instead. Returns kCorruption, or the first error of a callback.
@@ -95,7 +95,7 @@ enum class BlockKind : uint8_t {
   kRecords = 'R',     // records.h
   kPages = 'P',       // see AppendPage
   kValues = 'V',      // values outside pages, each after its object's head
-  kLargeValue = 'L',  // one such value that spans several blocks
+  kLargeValue = 'L',  // one value outside pages that spans several blocks
   kScripts = 'S',     // scripts.h; missing if there are none
   kUpload = 'U',      // one upload (uploads.h), spanning several blocks
   kEnd = 'E',         // the last
@@ -117,13 +117,13 @@ struct BlockHeader {
 // Writes a checkpoint. One thread at a time.
 class BlockWriter {
  public:
-  // The most contents in one block.
+  // Maximum size of a block's contents, before compression.
   static constexpr size_t kBlockBytes = 128 << 10;
 
   BlockWriter(std::unique_ptr<storage::FileWriter> file, uint64_t id)
       : file_(std::move(file)), id_(id) {}
 
-  // Appends as many blocks as the contents need. continues: the contents continue the last block of this kind.
+  // Appends `contents` in as many blocks as needed. With `continues`, they extend the last block of this kind.
   Status Append(BlockKind kind, std::string_view contents, bool continues = false);
   Status Sync() { return file_->Sync(); }
   Status SyncPart() { return file_->SyncPart(); }

@@ -44,7 +44,7 @@ class CheckpointLoader {
  private:
   void Adopt();
   void EmptyDatabases();
-  // Loads a run that holds no keys.
+  // Loads a run of blocks that holds no keys: cells, scripts, an upload or records.
   Status LoadOther(const CheckpointFile::Run& run);
   Status LoadCells(const CheckpointFile::Run& run);
   Status LoadScripts(const CheckpointFile::Run& run);
@@ -55,7 +55,7 @@ class CheckpointLoader {
   // Calls `load` for one value after the other.
   Status ReadValues(const CheckpointFile::Run& run, FunctionRef<Status(ValueSource&)> load) const;
   Status LoadValue(ValueSource& in);
-  // These two return null if the value is malformed.
+  // Load an object with an inline value (LoadInside) or a body (LoadBeside). Return null if it is malformed.
   static Object* LoadInside(const ObjectHead& head, uint64_t size, ValueSource& in);
   Object* LoadBeside(ObjectHead head, std::optional<uint64_t> size, ValueSource& in) const;
   // Returns null if the value is malformed. `size` is absent if the value ends its run. With

@@ -92,7 +92,7 @@ void Db::NoteExpired(std::string_view key) const {
 }
 
 void Db::NoteField(const Object& hash, int64_t expire_at_ms) const {
-  // A field that had expired by the last entry is hidden already.
+  // A field that had expired by the last log entry already reads as missing, so it need not be reported.
   if (access_.due == nullptr || expire_at_ms == kNoExpiry || expire_at_ms <= access_.now_ms) return;
   access_.due->Met(index_, hash.key(), expire_at_ms, access_.now_ms);
 }
@@ -198,7 +198,7 @@ namespace {
 
 constexpr std::string_view kLastFlushRecord = "shard:last-flush";
 
-// A step of Scan ends after this many keys that are not live.
+// One call of Scan ends after it has skipped this many expired keys.
 constexpr size_t kScanPassMax = 4096;
 
 // Attempts to draw a key that has not expired.
@@ -244,7 +244,7 @@ uint64_t Db::expiring_hashes() const {
                         [](const DbStripe& s) { return s.expiring_hashes(); });
 }
 
-// The average includes hidden keys, because the times are not summed by slot.
+// The average includes keys of hidden slots, because expiry times are summed per stripe, not per slot.
 int64_t Db::average_ttl_ms() const {
   if (expiring_size() == 0) return 0;
   const uint64_t n = SumOverStripes(keyspace_.impl().database(index_),
@@ -268,7 +268,7 @@ void Db::NoteAllExpired() const {
   });
 }
 
-// Marks the keys of `contents` as modified in this database.
+// Marks the keys of `contents` as modified in this database, for WATCH. If they are too many, raises *floor instead.
 void Db::NoteContents(const Db& contents, uint64_t* floor) {
   Keyspace::Impl& impl = keyspace_.impl();
   if (contents.size() > kNoteEachMax) {

@@ -10,7 +10,7 @@
 namespace kiwi::keyspace {
 
 DbStripe::DbStripe(const Shared& shared, uint32_t db) : shared_(shared), db_(db) {
-  // Eviction cannot free a stripe, so its statistics must not use up a small maxmemory.
+  // Leave slot_bytes_ out of the count: eviction cannot free it, and it could use up a small maxmemory.
   AddBytes(static_cast<int64_t>(AllocationSize(sizeof(DbStripe) - sizeof(slot_bytes_))));
 }
 
@@ -249,7 +249,7 @@ void DbStripe::Sample(size_t count, bool expiring, const SlotMask& without, Rand
   while (rank >= keys(begin)) rank -= keys(begin++);
   const uint64_t from = random.Next();
 
-  // A small cache has a few keys in each slot, so the leaves of several slots are loaded together.
+  // A small database has only a few keys per slot, so prefetch the leaves of several slots together.
   std::array<const Leaf*, 8> leaves{};
   for (size_t slot = begin, found = 0, ahead = 0;
        slot < kSlotsPerStripe && ahead < count && found < leaves.size(); ++slot) {

@@ -64,7 +64,7 @@ class DbStripe {
   void ReplaceAt(Leaf& leaf, uint16_t slot, size_t i, Object* fresh);
   // Call after an object's expiry changed in place. Either time may be kNoExpiry.
   void ExpiryChanged(Leaf& leaf, uint16_t slot, int64_t from_ms, int64_t to_ms);
-  // Call these before and after an in-place change to the expiry times of an object's fields.
+  // Call UntrackFields before, and TrackFields after, an in-place change to the expiry times of fields.
   void UntrackFields(const Object& object) { expiring_hashes_ -= object.has_expiring_fields(); }
   void TrackFields(Leaf& leaf, uint16_t slot, const Object& object);
   void AddBytes(uint16_t slot, int64_t delta);
@@ -83,14 +83,14 @@ class DbStripe {
   int64_t bytes() const { return bytes_; }
   int64_t bytes(uint16_t slot) const { return slot_bytes_[slot % kSlotsPerStripe]; }
   uint64_t expiring(uint16_t slot) const { return slot_expiring_[slot % kSlotsPerStripe]; }
-  // Counts all keys, or those with a time to live. Here and below, the slots in `without` are left out.
+  // Counts all keys, or with `expiring` those with a time to live. `without` always names slots to skip.
   uint64_t Count(bool expiring, const SlotMask& without) const;
   // These visit objects in order of hash and then key, starting at the hash `from`. They stop, and
   // return false, when `visit` returns false.
   bool VisitInOrder(const Leaf& leaf, uint64_t from, FunctionRef<bool(const Object&)> visit) const;
   bool ForEachInSlot(uint16_t slot, uint64_t from, FunctionRef<bool(const Object&)> visit) const;
   void ForEachInOrder(const SlotMask& without, FunctionRef<bool(const Object&)> visit) const;
-  // Returns the n-th object in that order; n < Count(false, without).
+  // Returns the n-th object in the order of ForEachInOrder. Requires n < Count(false, without).
   const Object* Nth(uint64_t n, const SlotMask& without) const;
   // Appends up to `limit` objects that have expired, or have a field that has.
   void CollectDue(int64_t now_ms, size_t limit, const SlotMask& without,
@@ -103,7 +103,7 @@ class DbStripe {
   uint64_t KeysIn(size_t slot, bool expiring) const {
     return expiring ? slot_expiring_[slot] : tables_[slot].count();
   }
-  // Brings the leaf's marks up to the latest checkpoint. Must precede any change to the leaf.
+  // Resets the leaf's unsaved marks if a checkpoint has begun since they were set. Call before changing the leaf.
   void UpdateMarks(Leaf& leaf);
   void AddBytes(int64_t delta);
   void LowerDue(Leaf& leaf, uint16_t slot, int64_t at_ms);

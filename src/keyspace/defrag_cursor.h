@@ -14,13 +14,13 @@ class Leaf;
 // Holds no pointer between steps, so the keyspace may change freely. Not thread-safe.
 class DefragCursor {
  public:
-  // Offers a few hundred objects and parts of their values to `move`, unless their stripe is locked. Returns false
-  // when the walk is complete, and then begins again. No entry may be applied meanwhile, because the applier
-  // prefetches without locks.
+  // Passes a few hundred allocations of objects and values to `move`, or none if their stripe is locked. Returns
+  // false when the walk is complete; the next call starts over. No entry may be applied during the call, because
+  // the applier prefetches without locks.
   bool Step(Keyspace& keyspace, MoveBlock move);
 
  private:
-  // Returns false if `left`, which counts the allocations, has run out before the leaf's end.
+  // Subtracts each visited allocation from *left. Returns false if *left runs out before the leaf's end.
   bool WalkLeaf(Leaf& leaf, MoveBlock move, int64_t* left);
 
   int db_ = 0;

@@ -1,13 +1,13 @@
 // Collects the keys that a read finds to have expired since the last log entry.
 //
-// Like a write, a read decides expiry by its AccessContext, which has the replicated clock at the
-// last entry. But time passes while nobody writes. A key that has expired meanwhile must not be
-// shown as alive, since it is past its time. Nor may it be shown as gone, since a node with a
-// slower clock could bring it back. So the read records such keys here. Its caller then drops the
+// Reads, like writes, decide expiry by AccessContext::now_ms, the replicated clock at the last log entry.
+// But time passes while nobody writes. A key that has expired since that entry must not be shown as alive,
+// because it is past its time. Nor may it be shown as gone, because a node with a slower clock could
+// still show it later. So the read records such keys here. The read's caller then drops the
 // result, deletes the keys through the log, and runs the read again.
 //
-// A hash is also recorded if one of its fields has expired. The deletion then leaves the hash
-// alone, but its entry advances the clock.
+// A hash is also recorded if one of its fields has expired. The deletion then keeps the hash, but its
+// log entry advances the replicated clock past the field's expiry.
 #pragma once
 
 #include <cstddef>
@@ -38,7 +38,7 @@ class DueKeys {
   DueKeys(const DueKeys&) = delete;
   DueKeys& operator=(const DueKeys&) = delete;
 
-  // Reads the clock once, on first use, so a read without expiring keys never pays for it.
+  // Returns the current time. The clock is read once, on first use, so a read without expiring keys skips it.
   int64_t now_ms() {
     if (now_ms_ < 0) now_ms_ = running_->WallMs();
     return now_ms_;

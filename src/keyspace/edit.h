@@ -30,13 +30,13 @@ class Edit {
 
   // Call before each in-place change. The key must exist.
   void Touch();
-  // WATCH does not see the change, unless the key is created.
+  // Hides the change from WATCH, unless it creates the key.
   void KeepUnwatched() { watched_ = false; }
   // Call after an in-place change, with the change in the value's memory.
   void AddBytes(int64_t delta) { stripe_->AddBytes(slot_, delta); }
-  // Call this right after a change in place to the times of the value's fields.
+  // Call right after an in-place change to the expiry times of the value's fields.
   void FieldExpiriesChanged();
-  // Counts the fields, and reports them to the listener.
+  // Adds the expired fields to the statistics, and reports them to the listeners.
   void ReportExpired(const ExpiredFields& fields);
   // Returns true if somebody needs the names of expired fields: a replica or a subscriber.
   bool followed() const {

@@ -6,9 +6,9 @@
 // not reached yet. The walk skips noted keys, and those that existed at the start are returned from
 // their notes instead.
 //
-// Changes to a key's value or expiry need no note. A write first removes an expired key, so a key
-// without a note existed at the start, and was alive then if its current expiry is after that
-// moment.
+// Changes to a key's value or expiry need no note. A write to an expired key removes it first, which leaves a
+// note. So a key without a note existed when the cursor was created, and was alive then if its current expiry
+// is after that moment.
 #pragma once
 
 #include <array>
@@ -83,7 +83,7 @@ class KeyCursor {
   };
   struct Part {             // guarded by the lock of its stripe
     uint64_t frontier = 0;  // SCAN cursor of the first unvisited key, or kPassed
-    // Keys from the frontier on.
+    // Notes for the keys at or after the frontier that were created or removed.
     std::unordered_map<std::string, Note, StringHash, std::equal_to<>> notes;
     SlotMask hidden;  // slots that were hidden at the start
   };

@@ -321,8 +321,8 @@ uint64_t Keyspace::background_frees() const { return impl_->reaper.freed(); }
 
 namespace {
 
-// Expiry times of keys and fields count only `with_times`, because they refer to the replicated
-// clock.
+// Includes the expiry times of fields only if `with_times` is set, because they refer to this cluster's
+// replicated clock.
 Digest DigestOfValue(const Object& object, bool with_times) {
   Digest digest;
   RowOf(object.type()).digest(object, digest);

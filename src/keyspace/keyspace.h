@@ -74,14 +74,14 @@ struct LookupCounts {
   uint64_t misses = 0;
 };
 
-// The time and circumstances of a command. A write uses the time of its log entry, and a read that
-// of the last entry that it may see.
+// The time and context of a command. A write uses the time of its own log entry. A read uses the time of
+// the last entry that it may see.
 struct AccessContext {
   int64_t now_ms = 0;            // replicated clock; keys that expire at or before it are gone
   int64_t unix_offset_ms = 0;    // Unix time minus the replicated clock
   uint64_t log_index = 0;        // entry being applied; 0 for reads
   const Cause* cause = nullptr;  // for change listeners
-  uint32_t access_s = 0;         // reads only: time to record for accesses, if later
+  uint32_t access_s = 0;         // reads only: LRU time, if later than now_ms
   DueKeys* due = nullptr;        // reads only: collects expiring objects
   bool notes_access = true;      // whether a lookup counts as an access
   std::vector<MissedKey>* missed = nullptr;  // reads only: collects the misses of Find
@@ -168,8 +168,8 @@ class Keyspace {
 
   // Call before the first command. The listener must outlive the last one.
   void SetChangeListener(ChangeListener* listener);
-  // While on, the listener is notified of every applied command, whatever it changes. A command in
-  // progress may be reported in part. Thread-safe.
+  // While on, the listener gets OnCommandDone for every applied command, even one that changes nothing.
+  // A command that is running during this call may be reported only in part. Thread-safe.
   void FollowCommands(bool on);
   // Called by the applier to notify the listener.
   void TellRecordApplied();
@@ -177,8 +177,8 @@ class Keyspace {
   void TellPublished(bool sharded, std::string_view channel, std::string_view message,
                      uint64_t barrier);
 
-  // Sets a function that long reads call between two holds of their locks. Call this before the first read. The
-  // function is never called by a thread that holds a stripe.
+  // Sets a function that long reads call each time they have released their stripe locks, so its thread holds no
+  // stripe. Call this before the first read.
   void SetBetweenHolds(std::function<void()> run);
   void BetweenHolds();
 
@@ -193,8 +193,8 @@ class Keyspace {
   // have no other user, and may only be destroyed afterwards.
   void TakeContents(Keyspace& loaded);
 
-  // For active expiry, CollectExpired returns up to `limit` keys that have expired or have expired
-  // fields, ordered by time. It is nearly free if there are none. The caller holds the stripe, at
+  // For active expiry, CollectExpired appends up to `limit` keys that have expired or have expired fields,
+  // ordered by expiry time. It is nearly free if there are none. The caller holds the stripe, at
   // least shared.
   struct ExpiredKey {
     int db;
@@ -213,7 +213,7 @@ class Keyspace {
 
   // Bytes of all objects and tables, as accounted (for maxmemory and INFO). Any thread.
   uint64_t memory_bytes() const;
-  // Keys that commands have changed or deleted since the start; a key counts once for each command. Any thread.
+  // Returns the number of key changes since the start. A command counts each of its keys once. Any thread.
   uint64_t changes() const;
   // These return how many keys and fields were removed since the start because they had expired. Any thread.
   uint64_t expired_keys() const;
@@ -254,12 +254,12 @@ class Db {
   // Null if missing. Counts as an access (LRU/LFU).
   const Object* Find(std::string_view key) const;
   const Object* Look(std::string_view key) const;  // Like Find, but not an access (EXISTS, TTL).
-  // Like Look, but does not count as a hit or miss either. For internal use.
+  // Finds a key without counting an access, a hit or a miss. For internal use.
   const Object* FindNoTouch(std::string_view key) const;
   // Returns true if the key has expired and has not been removed yet.
   bool HoldsExpired(std::string_view key) const;
-  // Report a key, or all keys, to access().due, as reading them would. NoteAllExpired requires all
-  // stripes.
+  // Report the key, or all keys, to access().due if they have expired, as a read would. NoteAllExpired
+  // requires all stripes.
   void NoteExpired(std::string_view key) const;
   void NoteAllExpired() const;
   // Report to access().due that a read depends on a field with this expiry (or kNoExpiry), or on
@@ -274,9 +274,9 @@ class Db {
 
   // --- writes: the key's stripe is held exclusively ---
   bool Delete(std::string_view key);
-  // Removes the key if it has expired. Returns true if it was past its own time, and not only those of its fields.
+  // Removes the key if it has expired. Returns true only if the key's own time to live had passed, not its fields'.
   bool DeleteExpired(std::string_view key);
-  // The key must exist. As in Redis, a time that has already passed deletes it.
+  // Sets the key's expiry; returns false if the key is missing. As in Redis, a time in the past deletes the key.
   bool SetExpiry(std::string_view key, int64_t at_ms);
   bool ClearExpiry(std::string_view key);  // true if there was one
   // Moves the value and its expiry to `to`, which it overwrites. Returns false if `from` is
@@ -291,7 +291,7 @@ class Db {
   uint64_t expiring_hashes() const;  // hashes with expiring fields
   int64_t average_ttl_ms() const;
   void Clear();
-  // Returns the log index of the last Clear of any database in a shard, or 0.
+  // Returns the log index of the last Clear of any database, or 0. Recorded only in a sharded cluster.
   uint64_t last_flush() const;
   // Visits every live key in cursor order.
   void ForEach(FunctionRef<void(const Object&)> visit) const;

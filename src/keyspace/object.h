@@ -53,9 +53,9 @@ class Object {
   bool has_expiring_fields() const { return (flags_ & kExpiringFieldsFlag) != 0; }
   // Returns true if the key or one of its fields has a time to live.
   bool may_expire() const { return (flags_ & (kExpiryFlag | kExpiringFieldsFlag)) != 0; }
-  // Returns when the key ceases to exist: at its own time, or with its last field. Can return kNoExpiry.
+  // Returns when the key ceases to exist: at its own expiry or that of its last field. kNoExpiry means never.
   int64_t ends_at_ms() const { return has_expiring_fields() ? EndOfHashMs() : expire_at_ms(); }
-  // Returns when the key or its first field expires. Can return kNoExpiry.
+  // Returns the earliest expiry time of the key and its fields, or kNoExpiry.
   int64_t due_at_ms() const { return has_expiring_fields() ? DueOfHashMs() : expire_at_ms(); }
   bool ExpiredAt(int64_t now_ms) const { return may_expire() && HasPassed(ends_at_ms(), now_ms); }
   size_t memory_bytes() const;  // all allocations of key and value

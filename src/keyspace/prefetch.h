@@ -20,10 +20,10 @@ class SlotTable;
 // May be used only by the applier, or by a thread that holds the keys' stripes.
 class Prefetch {
  public:
-  // Slightly more than the processor can load at once.
+  // Slightly more than the number of cache misses that the processor can overlap.
   static constexpr size_t kKeysMax = 16;
 
-  // With the keyspace's seed.
+  // Hashes computed with the keyspace's seed.
   struct Hashes {
     uint64_t key;
     uint64_t element;  // element to be looked up; 0 for none

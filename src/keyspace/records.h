@@ -2,7 +2,7 @@
 // Like keys, records change through the log only, and checkpoints and snapshots contain them, so that all
 // nodes hold the same at one log index.
 //
-// Changing records takes all stripes exclusively (kAllStripes), reading them any one stripe.
+// Changing records requires all stripes, exclusively (kAllStripes). Reading them requires any one stripe.
 #pragma once
 
 #include <map>

@@ -30,8 +30,8 @@ struct ProgramHabits {
   std::atomic<bool> writes{false};
   std::atomic<bool> other_keys{false};  // uses keys that its caller does not name
   std::atomic<bool> slow{true};         // takes longer than a net loop may, or has not run yet
-  // The last applied call added this many bytes beyond its arguments. It is measured only while
-  // maxmemory is set, and is UINT64_MAX before.
+  // Memory that the last applied call added beyond the size of its arguments. Measured only while maxmemory
+  // is set; UINT64_MAX until the first measurement.
   std::atomic<uint64_t> extra_bytes{UINT64_MAX};
 };
 
@@ -96,8 +96,8 @@ class ScriptStore {
 
   // Stores a script. If this node already had it, returns the existing object.
   ScriptRef Add(const ScriptRef& script);
-  // Stores a script only when it is seen twice within a few hundred others. Some programs embed
-  // their values in the text, so their scripts never repeat.
+  // Stores a script only if it is seen twice within kSeenOnceMax other scripts. Some clients embed their values
+  // in the script's text, so their scripts never repeat and would only fill the memory.
   ScriptRef AddRepeated(const ScriptRef& script);
   void Flush();
   // Stores a library, replacing one of the same name. Its functions must not exist in any other

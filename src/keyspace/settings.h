@@ -17,7 +17,7 @@ namespace kiwi::keyspace {
 // The longest string that proto-max-bulk-len may allow: it has to fit into one log entry.
 inline constexpr int64_t kStringBytesMax = int64_t{1} << 30;
 
-// The largest apply-work-limit and apply-growth-limit. It leaves room for sums.
+// The largest apply-work-limit and apply-growth-limit. Low enough that sums cannot overflow.
 inline constexpr int64_t kApplyLimitMax = int64_t{1} << 60;
 
 // The choices of maxmemory-policy, in the option's order.
@@ -83,10 +83,10 @@ struct KeyspaceOptions {
   int64_t lfu_log_factor = 10;
   int64_t lfu_decay_time = 1;
   int64_t proto_max_bulk_len = 512 << 20;
-  int64_t notify_keyspace_events = 0;  // of EventClass
+  int64_t notify_keyspace_events = 0;  // bits of EventClass
   // The budget of one command, transaction or script (commands/core/budget.h).
   int64_t apply_work_limit = 1'000'000'000;
-  int64_t apply_growth_limit = 0;  // 0: it follows maxmemory
+  int64_t apply_growth_limit = 0;  // 0: derived from maxmemory
   // False in a new multi-node cluster until its first leader has replicated the settings of its
   // configuration file. Until then the defaults apply, so nodes with different files start alike.
   bool settled = true;

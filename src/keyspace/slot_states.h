@@ -1,9 +1,9 @@
 // Tracks which hash slots this keyspace serves. Without shards, it serves all of them. The states
 // are stored in a record (records.h), so all nodes agree on them at each log index.
 //
-// The keys of a hidden slot are stored, checkpointed, digested and counted as memory like all
-// others. But Db does not count, list or draw them, except in its functions for one slot, and no
-// ChangeListener hears of them.
+// A slot is hidden if it is kArriving or kForeign. Its keys are stored, checkpointed, digested and counted as
+// memory like all others. But Db does not count, list or sample them, except in its per-slot functions, and
+// their changes are not reported to the ChangeListener.
 //
 // Any thread may read the states. They change only while all stripes are held exclusively, so they
 // are stable for a thread that holds a stripe.
@@ -38,7 +38,7 @@ class SlotStates final : public RecordListener {
  public:
   using Table = std::array<SlotState, kSlotCount>;
 
-  // Follows `records`, which must outlive this object.
+  // Loads the states from `records` whenever they change. `records` must outlive this object.
   explicit SlotStates(Records* records);
 
   // Returns a number that rises with each change of a state. It is 0 without shards.
@@ -50,7 +50,7 @@ class SlotStates final : public RecordListener {
   // Returns true if a slot is frozen or arriving.
   bool handing_over() const { return handing_over_.load(std::memory_order_relaxed); }
 
-  // The callers of the following three functions hold a stripe.
+  // hidden, unserved and moved_at require a stripe.
   const SlotMask& hidden(int stripe) const { return hidden_[static_cast<size_t>(stripe)]; }
   const SlotMask& unserved(int stripe) const { return unserved_[static_cast<size_t>(stripe)]; }
   // Returns the log index at which the slot last left or arrived, or 0.

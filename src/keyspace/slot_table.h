@@ -57,10 +57,10 @@ class alignas(8) Leaf {
   void Add(uint64_t hash, Object* object);     // count() < capacity()
   void RemoveAt(size_t i);                     // The last object fills the gap.
 
-  // The marks say which objects the checkpoint numbered marked_for() has yet to save (ObjectSaver).
-  // For any later checkpoint, all objects are unsaved. Marks move with their objects, and a new
-  // object has none. They are written under the stripe's exclusive lock, or by the single
-  // checkpoint writer under the shared one.
+  // Each object has an "unsaved" mark, set if checkpoint number marked_for() has yet to save it (ObjectSaver).
+  // For any later checkpoint, all objects count as unsaved. Marks move with their objects, and a new
+  // object is unmarked. Marks are written under the stripe's exclusive lock, or by the single
+  // checkpoint writer under the shared lock.
   static constexpr size_t kMarksMax = 32;
   uint32_t marked_for() const { return marked_for_; }
   bool any_unsaved() const { return unsaved_ != 0; }
@@ -76,8 +76,8 @@ class alignas(8) Leaf {
     unsaved_ = 0;
   }
 
-  // A lower bound on the expiry times of all keys and fields, or kNeverDue. Lowered under the
-  // exclusive lock. Recomputed under the shared lock, which is safe because all threads get the
+  // A lower bound, in DueUnits, on the expiry times of all keys and fields, or kNeverDue. Lowered under the
+  // exclusive lock. Recomputed under the shared lock, which is safe because all threads compute the
   // same value.
   uint32_t min_due() const { return min_due_.load(std::memory_order_relaxed); }
   void LowerMinDue(uint32_t due) {
@@ -141,7 +141,7 @@ class SlotTable {
   void Split(uint64_t hash, FunctionRef<uint64_t(const Object&)> rehash);
   // Requires !NeedsSplit(hash). Returns the leaf, which may have moved.
   Leaf* Insert(uint64_t hash, Object* object);
-  // Takes the i-th object out of the leaf for the hash; the caller owns it.
+  // Removes the i-th object, which the caller then owns, from the leaf for `hash`. Returns the leaf, which may move.
   Leaf* RemoveAt(uint64_t hash, size_t i);
 
   // Visits the leaves in hash order, starting with the one that covers `from`, until `visit`

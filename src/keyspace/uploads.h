@@ -35,8 +35,8 @@ class Uploads {
     uint64_t offset = 0;  // 0: begins the upload
     std::string_view bytes;
   };
-  // Returns how many bytes the upload has now. A piece that is not the next one changes nothing, so that pieces may
-  // be sent again.
+  // Appends a piece, and returns how many bytes the upload now has. A piece with any other offset than the next
+  // is ignored, so resending is safe.
   uint64_t Append(const Piece& piece, int64_t now_ms);
   bool Drop(std::string_view id);                                           // false: there is none
   bool any() const { return count_.load(std::memory_order_relaxed) != 0; }  // any thread
@@ -48,7 +48,7 @@ class Uploads {
   // Appends the ids of uploads in the stripe that have waited for longer than kPatienceMs.
   void FindAbandoned(int stripe, int64_t now_ms, std::vector<std::string>* ids) const;
 
-  // Scope of a command that uses uploads. They are removed at its end.
+  // Lends uploads to one command. The uploads that it takes are freed when the Loan is destroyed.
   class Loan {
    public:
     explicit Loan(Keyspace& keyspace);

@@ -12,10 +12,10 @@ namespace {
 
 // The checksum covers only the size of a larger value.
 constexpr size_t kHashedValueBytesMax = 256;
-// A check of an entry that is further back than this is skipped.
+// Checksums are kept for this many recent entries. Check ignores a sample of an older entry.
 constexpr size_t kEntriesMax = 2048;
 
-// The result differs if exactly one of the arguments does.
+// Mixes `number` into `hash`. Changing only one of the two always changes the result.
 uint64_t Mix(uint64_t hash, uint64_t number) {
   hash = (hash ^ number) * 0x9e3779b97f4a7c15;
   return hash ^ (hash >> 32);

@@ -67,7 +67,7 @@ class WriteChecksum {
     // This node's values at the latest checks and at the last entry, oldest first. Never empty.
     std::vector<ChecksumSample> samples;
     bool unchecked_writes = false;  // The value has changed since the last logged check.
-    bool differs_from_log = false;  // The last check that could be compared had another value.
+    bool differs_from_log = false;  // The last comparable logged checksum differed from ours.
   };
   // Any thread may call this.
   History history() const KIWI_EXCLUDES(mu_);

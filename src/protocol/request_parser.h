@@ -1,5 +1,5 @@
 // Parses RESP requests (arrays of bulk strings, and inline commands) from a byte stream that may be
-// split anywhere. Limits and error texts are those of Valkey 9.1. Unlike there, the result never
+// split anywhere. Limits and error texts are those of Valkey 9.1. Unlike in Valkey, the result never
 // depends on where the stream was split, even for a header line of over 64 KiB.
 #pragma once
 
@@ -69,7 +69,7 @@ class RequestParser {
   std::vector<Span> spans_;    // arguments complete so far, relative to the request's first byte
   size_t position_ = 0;        // end of the parsed part
   size_t scanned_ = 0;         // the line at position_ has no end before this offset
-  int64_t args_missing_ = -1;  // -1: its header is not parsed yet
+  int64_t args_missing_ = -1;  // -1: the request's header is not parsed yet
   int64_t bulk_length_ = -1;   // -1: the next argument's header is not parsed yet
   size_t bytes_wanted_ = 0;
   std::string error_;

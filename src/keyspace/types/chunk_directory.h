@@ -69,7 +69,7 @@ class ChunkDirectory {
   template <typename Before>
   Place FirstNot(Before before) const;
   bool AtEnd(const Place& place) const { return place.group == groups_.size(); }
-  // Returns the end after the last chunk.
+  // Returns the place of the next chunk. After the last chunk, AtEnd is true for the result.
   Place Next(Place place) const;
   // Moves to the previous chunk. Returns false at the first.
   bool Retreat(Place* place) const;

@@ -26,7 +26,7 @@ class FieldExpiries {
   ~FieldExpiries() { ResizeFew(0); }
 
   size_t size() const { return many_ ? many_->by_time.size() : few().size(); }
-  // These three require that size() is not 0. Of fields with equal times, the lowest position is first.
+  // The first and last fields to expire. Require size() > 0. Among equal times, the lowest position is first.
   size_t first_position() const { return first().position; }
   int64_t first_ms() const { return first().at_ms; }
   int64_t last_ms() const { return (many_ ? many_->by_time.back() : few().back()).at_ms; }
@@ -39,11 +39,11 @@ class FieldExpiries {
   bool HasExpired(size_t position, int64_t now_ms) const;
   // Returns the earliest time after `now_ms`, or kNoExpiry.
   int64_t NextAfter(int64_t now_ms) const;
-  // These take time linear in the number of expired fields. The positions are sorted.
+  // Count the expired fields, or list their positions in ascending order. Linear in the number of expired fields.
   size_t CountExpired(int64_t now_ms, size_t count_max = SIZE_MAX) const;
   std::vector<uint32_t> ExpiredPositions(int64_t now_ms) const;
 
-  // `at_ms` is kNoExpiry, or not negative.
+  // Sets the field's expiry time, which must not be negative, or removes it if `at_ms` is kNoExpiry.
   void Set(size_t position, int64_t at_ms);
 
   void Save(ValueSink& out) const;
@@ -81,9 +81,9 @@ class FieldExpiries {
   // Visits the expired fields until `visit` returns false.
   void VisitExpired(int64_t now_ms, FunctionRef<bool(const Entry&)> visit) const;
 
-  // At most one of these is set. A few entries use a plain array, since two trees would take half
-  // the memory of a small hash. `few_` is sorted by TimeOf, after a header whose `position` is the
-  // count.
+  // At most one of few_ and many_ is set. Up to kFewExpiriesMax entries fit in a plain array, since two trees would
+  // take half the memory of a small hash. few_[0] is a header whose `position` holds the count; the entries
+  // after it are sorted by TimeOf.
   Entry* few_ = nullptr;
   std::unique_ptr<Many> many_;
 };

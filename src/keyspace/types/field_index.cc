@@ -119,7 +119,7 @@ void FieldIndex::Split(uint32_t hash) {
 void FieldIndex::GrowFor(uint32_t hash) {
   Segment* segment = SegmentFor(hash);
   if (!Full(segment->count, segment->capacity)) return;
-  // A segment whose hashes all collide grows; the directory stays in proportion to the fields.
+  // If hashes collide, grow the segment instead of splitting it, so the directory stays proportional to count_.
   if (segment->bytes() >= kSplitBytes && segment->depth < kDepthMax &&
       directory_.size() <= 64 + count_ / 64) {
     Split(hash);

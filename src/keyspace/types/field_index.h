@@ -46,7 +46,7 @@ class FieldIndex {
     uint32_t position_plus_1;  // 0: empty
     uint32_t hash;
   };
-  // One allocation with its places, which fill a size class.
+  // A header followed by its places, in one allocation that fills a size class.
   struct Segment {
     uint32_t capacity;
     uint32_t count;
@@ -73,7 +73,7 @@ class FieldIndex {
   Place* PlaceOf(uint32_t hash, uint32_t position);
   static void Put(Segment* segment, Place place);
   void GrowFor(uint32_t hash);
-  // These three replace the segment for `hash`.
+  // Resize, Split and Replace free the segment that holds `hash`, and install its successors.
   void Resize(uint32_t hash, size_t bytes);
   void Split(uint32_t hash);
   void Replace(uint32_t hash, Segment* lower, Segment* upper);

@@ -91,7 +91,7 @@ class HashTable final : public PiecedBody {
 
   void Add(std::string_view field, std::string_view value);
   void SetValue(size_t i, std::string_view value);
-  // kNoExpiry removes the time.
+  // Sets the expiry time of field i. kNoExpiry removes it.
   void SetExpiry(size_t i, int64_t at_ms) { expiries_.Set(i, at_ms); }
   void RemoveAt(size_t i);  // The last field fills the gap.
 
@@ -116,8 +116,8 @@ class HashTable final : public PiecedBody {
   void Append(FieldNode* node);
   void ResizeChunks(size_t capacity);
 
-  // There are many small tables, so these members exactly fill a size class. Vectors would add 40
-  // bytes.
+  // There are many small tables, so the members are chosen to fill a size class exactly. Using std::vector
+  // would add 40 bytes.
   const uint64_t hash_seed_;
   uint32_t size_ = 0;
   uint32_t chunks_capacity_ = 0;

@@ -76,10 +76,10 @@ class HashWriter {
   std::optional<std::string_view> Get(std::string_view field) const;
   // Returns the field's time or kNoExpiry, and nullopt if the field is missing.
   std::optional<int64_t> GetExpiry(std::string_view field) const;
-  // Returns true if the field is new. `at_ms` may be kNoExpiry or kKeepExpiry. If it has passed,
-  // the caller must ensure that another field stays live.
+  // Sets a field, and returns true if it is new. `at_ms` is its expiry time, kNoExpiry or kKeepExpiry. If that
+  // time has passed, the caller must ensure that another field stays live.
   bool Set(std::string_view field, std::string_view value, int64_t at_ms = kNoExpiry);
-  // The field must exist. `at_ms` is kNoExpiry, or has not passed.
+  // Sets the expiry time of an existing field. `at_ms` must be kNoExpiry or in the future.
   void SetExpiry(std::string_view field, int64_t at_ms);
   bool Delete(std::string_view field);  // true if the field existed
   // Removes up to `count_max` expired fields, the oldest first, and returns their number.
@@ -171,7 +171,7 @@ class LiveHash {
   }
   // Returns the field's time or kNoExpiry, and nullopt if the field is missing.
   std::optional<int64_t> GetExpiry(std::string_view field) const;
-  // Works like HashReader::Scan. Expired fields use up `count`, too.
+  // Works like HashReader::Scan, but skips expired fields. They still count towards `count`.
   uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(HashField)> visit) const;
   // Returns the number of expired fields that are still stored, but at most `count_max`.
   size_t CountExpired(size_t count_max) const;

@@ -176,7 +176,7 @@ class LargeList final : public Body {
   // Merges the chunk with the next one if both are small. Returns true if it did, which invalidates
   // places.
   bool JoinWithNext(const Place& place);
-  // Like JoinWithNext, with either neighbour.
+  // Merges the chunk with the previous or else the next one, if both are small. Invalidates places.
   void JoinWithNeighbour(const Place& place);
 
   ListChunks chunks_;

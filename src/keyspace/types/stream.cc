@@ -96,7 +96,7 @@ const StreamEntry* StreamLookup::Find(StreamId id) {
     }
     return true;
   };
-  // A leaf that ends with deleted entries may overlap the next one, so its end decides nothing.
+  // Search again also if the leaf runs out: one that ends with deleted entries may overlap the next leaf's ids.
   if (!reader_ || id < entry_.id || id > leaf_->last() || !advance()) {
     reader_.reset();
     const Cow<StreamLeaf>* const found = entries_.leaves_.AtOrBefore(id);
@@ -266,7 +266,7 @@ int64_t Stream::EntriesAddedUpTo(StreamId id) const {
 
 void Stream::NoteRead(StreamGroup& group, StreamId id) const {
   if (id <= group.last_id) return;
-  // Counting on is right only if no entry was trimmed or deleted before the group read it.
+  // Incrementing entries_read is right only if no entry was trimmed or deleted before the group read it.
   const bool missed_none = group.last_id >= first_entry_ && !MayHaveGapsFrom(group.last_id);
   if (group.entries_read != StreamGroup::kUnknown && missed_none) {
     group.entries_read = static_cast<int64_t>(static_cast<uint64_t>(group.entries_read) + 1);

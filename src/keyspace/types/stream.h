@@ -109,7 +109,7 @@ class Stream : public StreamEntries {
   const StreamGroup* FindGroup(std::string_view name) const;  // null: there is none
   // Returns false if the name is taken.
   bool AddGroup(StreamGroup group);
-  // Lets `change` change the group, which exists.
+  // Calls change(StreamGroup&) on an existing group, and updates the memory accounting.
   template <typename Change>
   void ChangeGroup(std::string_view name, Change change) {
     StreamGroup& group = groups_.Change(name)->Own();
@@ -117,23 +117,23 @@ class Stream : public StreamEntries {
     change(group);
     group_bytes_ += group.memory_bytes() - before;
   }
-  // The group exists. Returns it, so that the caller decides who frees it.
+  // Removes an existing group and returns it, so that the caller can free it in the background.
   std::shared_ptr<void> RemoveGroup(std::string_view name);
   // Applies `convert` to every timestamp in the groups.
   void ConvertTimes(FunctionRef<int64_t(int64_t)> convert);
 
   // The state of XADD IDMP. Null if the stream has never had any.
   const StreamProducers* producers() const { return producers_ ? &**producers_ : nullptr; }
-  // Creates that state with `limits` if there is none.
+  // Returns the state of XADD IDMP for changing. Creates it with `limits` if there is none.
   StreamProducers& ChangeProducers(StreamProducers::Limits limits = {});
 
-  // Returns the number of entries added up to this one; kUnknown where deleted ones make that uncertain.
+  // Returns how many entries were ever added up to and including `id`, or kUnknown if that cannot be derived.
   int64_t EntriesAddedUpTo(StreamId id) const;
   // Returns true if entries may have been deleted from the id on.
   bool MayHaveGapsFrom(StreamId id) const {
     return size_ > 0 && max_deleted_id != StreamId() && id <= max_deleted_id;
   }
-  // Notes that the group has read this entry, the next one.
+  // Advances the group's last_id and entries_read to `id`, which must be the next entry that it reads.
   void NoteRead(StreamGroup& group, StreamId id) const;
   // Returns how many entries the group has not read yet, if that is known.
   std::optional<int64_t> Lag(const StreamGroup& group) const;

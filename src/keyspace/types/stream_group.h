@@ -79,13 +79,13 @@ class StreamGroup {
   // Notes that the consumer was seen, and creates it if need be. The reference is valid until consumers
   // are created or removed.
   StreamConsumer& SeeConsumer(std::string_view consumer, int64_t now_ms);
-  // Returns the number of pending entries that were dropped with it. The consumer must exist.
+  // Removes an existing consumer and its pending entries. Returns the number of those entries.
   size_t RemoveConsumer(std::string_view consumer);
 
-  // Makes the entry pending for this consumer alone. Its times and deliveries are the caller's to set;
-  // they are 0 for an entry that was not pending.
+  // Makes the entry pending for `consumer`, taking it from any other. The caller must set delivered_ms and
+  // deliveries, which are 0 if the entry was not pending.
   PendingEntry& Assign(StreamId id, StreamConsumer& consumer);
-  // Makes the entry pending without a consumer, after all others that are released.
+  // Makes the entry pending without a consumer (XNACK), and queues it last among the released entries.
   PendingEntry& Release(StreamId id);
   PendingEntry* ChangePending(StreamId id) { return pending_.Change(id); }
   bool RemovePending(StreamId id);  // false: it is not pending

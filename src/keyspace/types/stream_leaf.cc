@@ -123,7 +123,7 @@ bool LeafReader::NextOfAll(StreamEntry* entry) {
   if (!valid_ || left_.empty()) return false;
   valid_ = false;
   entry->flags_at_ = leaf_.block_.size() - left_.size();
-  // The flags change in place: they must be one byte.
+  // StreamLeaf::Remove changes the flags in place, so they must be encoded in one byte.
   if (static_cast<uint8_t>(left_[0]) > (kDeleted | kSameNames)) return false;
   int64_t flags = 0;
   int64_t ms = 0;

@@ -9,7 +9,7 @@ size_t BytesOfName(std::string_view name) {
   return AllocationSize(Cow<std::string>::kNodeBytes) + AllocationSize(name.size() + 1);
 }
 
-// Depends only on the number of records, so that a loaded copy counts the same.
+// Ignores the layout of the chunks, so that a copy loaded from a checkpoint has the same size.
 size_t BytesOfProducer(const StreamProducers::Producer& producer) {
   constexpr size_t kChunkBytes = 256;
   return AllocationSize(Cow<StreamProducers::Producer>::kNodeBytes) + BytesOfName(*producer.name) +

@@ -23,7 +23,7 @@ namespace kiwi::keyspace {
 
 class StreamProducers {
  public:
-  static constexpr size_t kNameBytesMax = 1024;  // Every operation compares producers' names.
+  static constexpr size_t kNameBytesMax = 1024;  // Bounds the cost of comparing names.
 
   // The defaults and the ranges are those of Redis.
   struct Limits {
@@ -61,7 +61,7 @@ class StreamProducers {
   uint64_t added = 0;       // Records that were ever added.
   uint64_t duplicates = 0;  // Duplicates that were ever recognised.
 
-  // Returns false if there is nothing but the default limits.
+  // Returns true if there are records, non-zero counters or non-default limits.
   bool in_use() const { return records_ > 0 || added > 0 || duplicates > 0 || limits != Limits(); }
   size_t producer_count() const { return producers_.size(); }
   size_t record_count() const { return records_; }

@@ -39,7 +39,7 @@ void PutInt(Edit& edit, int64_t value, int64_t expire_at_ms) {
            {bytes, sizeof(bytes)});
 }
 
-// The string becomes the bytes that `fill` writes, in the raw form.
+// Replaces the value with a raw string of `size` bytes, which `fill` writes.
 void PutFilled(Edit& edit, size_t size, bool exact, int64_t expire_at_ms,
                FunctionRef<void(char*)> fill) {
   Object::Shape shape{.type = Type::kString,
@@ -59,7 +59,7 @@ void PutFilled(Edit& edit, size_t size, bool exact, int64_t expire_at_ms,
   edit.PutBody(shape, blob);
 }
 
-// The string becomes head, zeros and bytes, in the raw form.
+// Replaces the value with a raw string: `head`, then `zeros` zero bytes, then `bytes`.
 void PutRaw(Edit& edit, std::string_view head, size_t zeros, std::string_view bytes,
             int64_t expire_at_ms) {
   const size_t size = head.size() + zeros + bytes.size();

@@ -23,7 +23,7 @@ struct StringScratch {
   char digits[24];
 };
 
-// Valid as long as the object and the scratch.
+// Returns the string's bytes. The view is valid as long as `object` and `scratch` are.
 std::string_view StringBytes(const Object& object, StringScratch& scratch);
 size_t StringLength(const Object& object);
 // Returns the value if it is a canonical 64-bit integer (see ParseInt64).
@@ -32,9 +32,9 @@ std::optional<int64_t> StringAsInt(const Object& object);
 // These set the key, replacing a value of any type. kNoExpiry means no time to live.
 void StringSet(Db& db, std::string_view key, std::string_view value, int64_t expire_at_ms);
 void StringSetInt(Db& db, std::string_view key, int64_t value, int64_t expire_at_ms);
-// These two create a missing key, keep the time to live, and return the new length.
+// StringAppend and StringSetRange create a missing key, keep the time to live, and return the new length.
 size_t StringAppend(Db& db, std::string_view key, std::string_view bytes);
-// Pads with zero bytes up to offset.
+// Writes `bytes` at `offset`. A shorter string is first padded with zero bytes.
 size_t StringSetRange(Db& db, std::string_view key, size_t offset, std::string_view bytes);
 // Returns writable bytes [offset, offset + size), valid until the next operation on the key. A
 // short or missing string is padded with zeros.

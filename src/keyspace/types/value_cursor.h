@@ -39,7 +39,7 @@ class HashCursor {
   HashCursor(Keyspace& keyspace, const Object& object, size_t begin, size_t end);
   HashCursor(Keyspace& keyspace, const Object& object)
       : HashCursor(keyspace, object, 0, HashReader(object).size()) {}
-  // These two leave out the fields that have expired at the moment of `db`.
+  // The constructors that take a Db skip the fields that have expired at db.access().now_ms.
   HashCursor(const Db& db, const Object& object, size_t begin, size_t end);
   HashCursor(const Db& db, const Object& object)
       : HashCursor(db, object, 0, HashReader(object).size()) {}

@@ -23,7 +23,7 @@ constexpr double kWholeMax = 1e15;
 
 void Append(const ScoredMember& item, std::string* out) {
   PutLengthPrefixed(out, item.member);
-  // As in Redis, -0 becomes 0 here, but not in a tree.
+  // As in Redis, a score of -0 becomes 0 in the packed encoding, but not in a ZsetTree.
   const bool whole = std::abs(item.score) <= kWholeMax && item.score == std::floor(item.score);
   if (whole) return PutVarint(out, ZigZag(static_cast<int64_t>(item.score)) << 1);
   PutVarint(out, kRawScore);

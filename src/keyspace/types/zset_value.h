@@ -40,7 +40,7 @@ class PackedZset {
   Place Find(std::string_view member) const;
   // The members point into the block.
   std::vector<ScoredMember> Items() const;
-  // Returns a block in which the member has this score. `old` is its place in this one.
+  // Returns a copy of the block with `item` added or its score updated. `old` must be Find(item.member).
   std::string With(const ScoredMember& item, const Place& old) const;
   std::string Without(const Place& place) const;
 
@@ -110,7 +110,7 @@ class ZsetWriter {
   void Set(std::string_view member, double score) { Set(Find(member), score); }
   bool Remove(std::string_view member);        // true if the member existed
   void RemoveRange(size_t begin, size_t end);  // ranks
-  // Replaces the members by a tree of `items`. If there are none, the caller adds one.
+  // Replaces the value with a ZsetTree of `items`. If `items` is empty, the caller must add a member next.
   void ConvertToTree(const std::vector<ScoredMember>& items);
 
  private:

@@ -110,7 +110,7 @@ bool FileReader::ReadRecord(Opcode opcode, FileEntry* entry) {
                   " in a file of format " + header_);
 }
 
-// Modules can attach data to the key that follows. Each piece starts with four bytes for its class.
+// Skips the metadata that modules have attached to the next key. Each item starts with a 4-byte class.
 bool FileReader::SkipKeyMeta(FileEntry* entry) {
   entry->dropped = "keys arrive without the metadata that modules have attached to them";
   uint64_t count = 0;

@@ -69,7 +69,7 @@ class ValueParser {
   }
 
  private:
-  // Reads a count and that many parts. Each part consumes input, which bounds a false count.
+  // Reads a count and that many parts. Each part consumes input, so a corrupt count fails at the input's end.
   bool Repeat(bool (ValueParser::*part)()) {
     uint64_t count = 0;
     if (!in_.ReadLength(&count)) return false;
@@ -113,7 +113,7 @@ class ValueParser {
     return Item() && in_.ReadFixed(&at_ms) && (at_ms == -1 || FieldExpiry(at_ms));
   }
 
-  // Redis writes 0 for a field that does not expire, and 1 for the earliest time of the hash.
+  // Redis writes 0 for a field that does not expire, and otherwise 1 plus its offset from first_expiry_ms_.
   bool TimeThenField() {
     uint64_t offset_ms = 0;
     return in_.ReadLength(&offset_ms) && Item() &&

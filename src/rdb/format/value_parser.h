@@ -48,7 +48,7 @@ class ValueVisitor {
  public:
   virtual ~ValueVisitor() = default;
 
-  // Consumes one string. The methods below receive whatever this one leaves in *out.
+  // Consumes one string. Whatever it stores in *out is passed to the On* callbacks; the default stores nothing.
   virtual bool ConsumeString(Input& in, std::string* /*out*/) { return in.SkipString(); }
 
   // Receives a string value, an element of a list, or a member of a set.
@@ -75,7 +75,7 @@ class ValueVisitor {
     return true;
   }
   virtual bool OnOwned(EntryId /*id*/) { return true; }
-  // Follows the consumers, for each pending entry that XNACK has taken from its consumer.
+  // Called after a group's consumers, once for each pending entry that XNACK has released.
   virtual bool OnReleased(EntryId /*id*/) { return true; }
   virtual bool OnGroupEnd() { return true; }
   // The state of XADD IDMP follows the groups: limits, the records of each producer, and counters.

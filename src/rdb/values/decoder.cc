@@ -208,7 +208,7 @@ class StreamDecoder final : public ValueVisitor {
     return true;
   }
 
-  // Redis writes this state for every stream, but most never use it.
+  // Redis writes the state of XADD IDMP for every stream, so keep it only if it is in use.
   bool OnProducerCounters(uint64_t added, uint64_t duplicates) override {
     producers_.added = added;
     producers_.duplicates = duplicates;

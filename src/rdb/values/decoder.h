@@ -25,8 +25,8 @@ struct DecodedValue {
 };
 
 // Decodes the body of a DUMP payload into a fresh *value. Returns false if the body is invalid.
-// Takes the memory of decompressed strings and unpacked elements from *bytes_left, if given, and
-// returns false as soon as that is negative.
+// Subtracts the memory of decompressed strings and unpacked elements from *bytes_left, if given, and
+// returns false as soon as *bytes_left is negative.
 bool DecodeValue(std::string_view body, DecodedValue* value, int64_t* bytes_left = nullptr);
 
 // Unpacking makes a block at most this many times larger.

@@ -50,7 +50,7 @@ void PutLeaf(std::string* out, const StreamLeaf& leaf) {
   PutListpack(out, elements, kCountUnknown);
 }
 
-// Returns the oldest format that keeps everything which the audience may get.
+// Returns the oldest RDB type that can hold the stream's state. Replicas always get kStream2.
 TypeCode CodeOf(const Stream& stream, Audience audience) {
   if (audience == Audience::kReplica) return TypeCode::kStream2;
   const bool has_producers = stream.producers() != nullptr && stream.producers()->in_use();
@@ -62,8 +62,8 @@ TypeCode CodeOf(const Stream& stream, Audience audience) {
   return code;
 }
 
-// Older formats need a consumer for each pending entry, so the one with the empty name gets the
-// released entries.
+// Assigns the entries that XNACK has released to the consumer named "", because formats before kStream5 need
+// a consumer for each pending entry.
 StreamGroup WithoutReleased(StreamGroup group) {
   const StreamConsumer* const existing = group.FindConsumer("");
   StreamConsumer& nameless = group.SeeConsumer("", existing != nullptr ? existing->seen_ms : 0);

@@ -13,15 +13,15 @@
 
 namespace kiwi::rdb {
 
-// A replica may be as old as Redis 7.0, so it gets neither the times at which consumers were
-// active nor the state of XADD IDMP.
+// Who receives an encoded value. A replica may be as old as Redis 7.0, so its streams omit the consumers'
+// active times and the state of XADD IDMP.
 enum class Audience : uint8_t { kClient, kReplica };
 
 // Encodes a value whose stripe the caller holds. `access` converts its times to Unix times.
 std::string EncodeValue(const keyspace::Object& object, const keyspace::AccessContext& access,
                         Audience audience = Audience::kClient);
 
-// These three functions encode data that a caller has kept after releasing the stripe.
+// EncodeString, EncodeStream and EncodeCollection need no stripe if the caller passes a copy or a snapshot.
 std::string EncodeString(std::string_view bytes);
 std::string EncodeStream(const keyspace::Stream& stream, const keyspace::AccessContext& access,
                          Audience audience = Audience::kClient);

@@ -13,7 +13,7 @@ namespace kiwi::rdb {
 
 // A few compressed bytes can expand to millions of elements, so unpacking stops at this number.
 inline constexpr size_t kUnpackedElementsMax = size_t{1} << 26;
-// A block may state this count instead of the number of its elements.
+// The element count in the header of a block that does not know its count, or has too many elements.
 inline constexpr uint16_t kCountUnknown = 0xffff;
 
 // Appends the elements of `block`, with integers as digits. Returns false if the block is damaged

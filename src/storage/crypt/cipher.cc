@@ -35,7 +35,7 @@ const unsigned char* Unsigned(const char* bytes) {
 }
 unsigned char* Unsigned(char* bytes) { return reinterpret_cast<unsigned char*>(bytes); }
 
-// OpenSSL keeps errors per thread, where the next TLS call would find them.
+// Also clears OpenSSL's per-thread error queue, or the next TLS call on this thread would see the error.
 Status CipherError(StatusCode code, const char* message) {
   ERR_clear_error();
   return {code, message};

@@ -78,7 +78,7 @@ Result<std::string> KeyFile::Read(std::string_view suffix) const {
   if (!Exists(source.file)) return std::string();
   KIWI_ASSIGN_OR_RETURN(std::string text, source.Fetch());
   KIWI_RETURN_IF_ERROR(ListKeys(text).status().WithContext(source.Describe()));
-  // An interrupted edit may have left it unsynced, and repeating that edit may not write anything.
+  // An interrupted edit may have left the file unsynced, and a retry writes nothing if the text is unchanged.
   KIWI_RETURN_IF_ERROR(SyncForeignFile(source.file));
   return text;
 }
@@ -91,7 +91,7 @@ Status KeyFile::Store(std::string_view suffix, std::string text, std::string* st
   }
   NewFile file(path, NewFile::IfExists::kReplace);
   KIWI_RETURN_IF_ERROR(file.Create());
-  // With another owner, the server might be unable to read it.
+  // Keep the owner and mode, or the server might be unable to read the new file.
   KIWI_RETURN_IF_ERROR(file.CopyAccess(Exists(path) ? path : path_));
   KIWI_RETURN_IF_ERROR(file.Append(text));
   KIWI_RETURN_IF_ERROR(file.Commit());

@@ -26,12 +26,12 @@ class KeyFile {
   // Both return distinct ids, in the order of their file.
   std::vector<KeyId> ids() const;
   std::vector<KeyId> retired_ids() const;
-  // Returns the text of those keys whose ids are in `wanted`, in that order.
+  // Returns one line of key text for each id in `wanted` that the file has, in the order of `wanted`.
   std::string TextOf(const std::vector<KeyId>& wanted) const;
 
-  // Moves or inserts the keys in the text `keys` at the front of the file.
+  // Puts the keys listed in `keys` at the front of the file, adding those that it lacks.
   Status PutFirst(std::string_view keys);
-  // Appends those keys in the text `keys` that the file lacks.
+  // Appends the keys listed in `keys`, except those that the file already has.
   Status PutLast(std::string_view keys);
   // Moves keys to the file of retired keys. The caller must have checked that no data needs them.
   Status Retire(const std::vector<KeyId>& retired);

@@ -29,8 +29,8 @@ struct KeySource {
   bool empty() const { return file.empty() && command.empty(); }
   // Returns a phrase for messages. It does not show the command, which may contain credentials.
   std::string Describe() const;
-  // Returns the text, and waits at most timeout_ms for a command or a pipe. It gives up soon after another thread
-  // sets `cancelled`. All errors are kConfig.
+  // Returns the key text. Waits at most timeout_ms for a command or a pipe, and gives up soon after another thread
+  // sets *cancelled. All errors are kConfig.
   Result<std::string> Fetch(const std::atomic<bool>* cancelled = nullptr) const;
 };
 
@@ -51,8 +51,8 @@ class Keyring {
   static std::shared_ptr<Keyring> Plain();
   // Parses the text of a key file, which must have at least one key.
   static Result<std::shared_ptr<Keyring>> Parse(std::string_view text);
-  // Fetches and parses the keys without making their file durable, so they must not be used to
-  // encrypt. See KeySource::Fetch for `cancelled`.
+  // Fetches and parses the keys without syncing their file. Use them only to decrypt, because a crash could
+  // still lose them. See KeySource::Fetch for `cancelled`.
   static Result<std::shared_ptr<Keyring>> Peek(const KeySource& source,
                                                const std::atomic<bool>* cancelled);
   // Fetches the keys and makes their file durable, because data are only as durable as their key. An empty source
@@ -68,8 +68,8 @@ class Keyring {
 
   // Returns kConfig, with advice for the operator, unless the keyring has all of these keys.
   Status CheckHas(const std::vector<KeyId>& needed) const;
-  // Copies the keys of `other`, and drops its own except for `kept`. Existing sealers and unwrapped data keys remain
-  // valid. Calls must not overlap.
+  // Replaces the keys with those of `other`, but retains the old keys in `kept`. Existing sealers and unwrapped
+  // data keys remain valid. Calls must not overlap.
   void Replace(const Keyring& other, const std::vector<KeyId>& kept = {}) KIWI_EXCLUDES(mu_);
 
   // Returns a sealer under the current key, or null if that is "none".

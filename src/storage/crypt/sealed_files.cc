@@ -41,7 +41,7 @@ bool TakeCrc(uint64_t seed, std::string_view* bytes) {
 // Returns nullopt if the file is not encrypted.
 Result<std::optional<std::string>> ReadSealedHeader(const FileReader& file) {
   Result<std::string> header = file.ReadUpTo(0, kSealedHeaderBytes);
-  // Engines report an unreadable table as a generic I/O error.
+  // Report any read error as kCorruption, because storage engines report a damaged table as a generic I/O error.
   if (!header.ok()) return Status(StatusCode::kCorruption, std::string(header.status().message()));
   if (!header->starts_with(kSealedMagic)) return std::optional<std::string>();
   if (std::string_view in = *header; in.size() != kSealedHeaderBytes || !TakeCrc(0, &in))

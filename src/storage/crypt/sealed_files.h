@@ -24,8 +24,8 @@ enum class FileRole : uint8_t {
   kArchiveFrame = 4,
 };
 
-// The disk id of a data directory, or the cluster id of an archive frame. A reader without an owner
-// accepts any file. A file without an owner is accepted only by such a reader.
+// Who owns an encrypted file: the disk id of a data directory, or the cluster id of an archive frame. A reader that
+// passes nullopt accepts any owner. A file written with nullopt is accepted only by such a reader.
 using FileOwner = std::optional<uint64_t>;
 
 struct Binding {
@@ -33,7 +33,7 @@ struct Binding {
   FileOwner owner;
 };
 
-// A backup may be checked and restored anywhere.
+// A backup has no owner, so that it can be checked and restored on any node.
 inline constexpr Binding kBackupBinding = {FileRole::kCheckpoint, std::nullopt};
 
 // Returns files that are encrypted with the key that is current at their creation. Sync() ends such a file, so

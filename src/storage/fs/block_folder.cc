@@ -170,7 +170,7 @@ class UnfinishedFile {
   bool finished_ = false;
 };
 
-// Some file systems accept the flags, and then refuse the first write.
+// Probes for O_DIRECT with a real write, because some file systems accept the flag and then refuse the write.
 bool TakesDirectWrites(const std::string& folder) {
   const std::string path = folder + "/direct" + kUnfinished;
   const int fd =

@@ -35,8 +35,8 @@ namespace kiwi::storage {
 
 // --- faults ---
 //
-// The faults of a FaultInjectionFs. Thread-safe. Counts start at the call; 0, empty or "off" ends a
-// fault.
+// The faults of a FaultInjectionFs. Thread-safe. Counts such as `nth` start at the call that sets the fault.
+// A value of 0, an empty string or "off" ends a fault.
 
 class FileFaults {
  public:
@@ -109,9 +109,9 @@ class FaultInjectionFs {
   FileFaults& faults() { return faults_; }
 
   enum class Tails { kDrop, kTear };
-  // Drops all data that are not durable. With kTear, a random part of each file's unsynced end
-  // survives, and any of its overwritten sectors. All earlier users of the FaultInjectionFs get errors from now
-  // on; see session().
+  // Simulates a power failure, which drops all data that are not durable. With kTear, a random prefix of each file's
+  // unsynced tail and a random subset of its overwritten sectors survive. All existing handles and sessions get
+  // errors from now on; see session().
   void Crash(Tails tails = Tails::kDrop);
 
   // Changes with each Crash. An adapter reads it once and passes it to every call, so that calls

@@ -30,7 +30,7 @@ class GradualUnlink {
   void Free() {
     struct stat stat{};
     if (fd_.get() < 0 || fstat(fd_.get(), &stat) != 0 || stat.st_nlink != 0) return;
-    // A reader has it open; it is freed later.
+    // If a reader still has the file open, the kernel frees it when that reader closes it.
     if (flock(fd_.get(), LOCK_EX | LOCK_NB) != 0) return;
     const off_t step = std::max<off_t>(kStepBytes, stat.st_size / kStepsMax);
     for (off_t size = stat.st_size; size > step;) {
@@ -375,12 +375,12 @@ Status DiskFiles::Cut(const std::string& name, uint64_t size) const {
 }
 
 Status DiskFiles::SyncAll() const {
-  if (fault_fs_ != nullptr) return {};  // Its real files are durable by definition.
+  if (fault_fs_ != nullptr) return {};  // A FaultInjectionFs writes only durable data.
   KIWI_ASSIGN_OR_RETURN(std::vector<std::string> names, List());
   names.emplace_back(".");
   for (const std::string& name : names) {
     const Descriptor file(OpenFile(Path(name), O_RDONLY | O_NONBLOCK));
-    if (file.get() < 0) continue;  // The engine reports a file that it needs.
+    if (file.get() < 0) continue;  // If the file matters, the engine will report it.
     if (fsync(file.get()) != 0 && errno == EIO) return DiskError(Path(name));
     (void)posix_fadvise(file.get(), 0, 0, POSIX_FADV_DONTNEED);
   }

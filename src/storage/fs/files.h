@@ -71,7 +71,7 @@ class DiskFiles {
   Result<std::string> Read(const std::string& name) const;
   // Truncates a file durably.
   Status Cut(const std::string& name, uint64_t size) const;
-  // Makes all files durable as far as that needs no space, and drops them from the page cache. Later
+  // Syncs all files, ignoring errors from a full disk, and drops them from the page cache. Later
   // reads then return only what would survive a power failure.
   Status SyncAll() const;
   // Returns false if the disk's free space is known to be less than the size of the files.

@@ -27,7 +27,7 @@ Status ToStatus(const std::error_code& error, std::string_view what, const std::
   return FileError(what, path);
 }
 
-// Maps kNotFound to another code, because callers take it to mean that a file to be read is
+// Like FileError, but maps kNotFound to kIo, because callers take kNotFound to mean that a file to be read is
 // missing.
 Status WriteError(std::string_view what, const std::string& path) {
   const Status error = FileError(what, path);
@@ -182,7 +182,7 @@ Result<DiskSpace> DiskSpaceOf(const std::string& path) {
 
 Status CreateDirectories(const std::string& path) {
   if (IsDirectory(path)) {
-    // Either may belong to somebody else, or lie on a read-only mount.
+    // Ignore errors: the directory or its parent may belong to another user, or lie on a read-only mount.
     (void)SyncDirectory(path);
     (void)SyncDirectory(path + "/..");
     return {};
@@ -316,8 +316,8 @@ Status NewFile::CopyAccess(const std::string& model) {
   return fchmod(fd, wanted.st_mode & ACCESSPERMS) == 0 ? owned : failure();
 }
 
-// The writer's lock is shared, because readers take one too (files.cc). A file that was already there
-// is never written to: it may be a link, or others may have opened it.
+// The writer takes a shared lock, so that readers can take theirs (files.cc). An existing partial file is removed
+// instead of reused, because it may be a link, or another process may have it open.
 Status NewFile::CreatePartial() {
   constexpr int kFlags = O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC;
   for (;;) {

@@ -20,7 +20,7 @@
 
 namespace kiwi::storage {
 
-// Returns "cannot `what` `path`" with the reason and the code for errno.
+// Returns a Status for errno, with the message "cannot <what> <path>: <reason>".
 Status FileError(std::string_view what, const std::string& path);
 
 // Owns a file descriptor, which may be -1.
@@ -84,7 +84,7 @@ Status SyncDirectory(const std::string& path);
 // Makes the contents and the name of an operator's file durable. Tolerates pipes, symbolic links
 // and read-only mounts.
 Status SyncForeignFile(const std::string& path);
-// Waits until no other process or object holds this lock, which lasts as long as `lock`.
+// Takes an exclusive flock on the directory, waiting if necessary. The lock is held until *lock is closed.
 Status LockDirectory(const std::string& path, Descriptor* lock);
 
 // Removes a file, or a directory with its contents. Ok if there is none. Follows no link.

@@ -1,5 +1,5 @@
-// A byte stream in a BlockFile, split into sectors of 512 bytes, the unit that a disk writes
-// atomically. Each sector ends with the stream's mark and its own checksum. So a reader can tell
+// A byte stream in a BlockFile, split into sectors of 512 bytes, the unit that a disk writes atomically.
+// Each sector ends with a mark that identifies the stream, and with its own checksum. So a reader can tell
 // two cases apart, which a checksum per record could not:
 //
 //   torn write   every sector is intact, but some are old or belong to another stream
@@ -92,7 +92,7 @@ class SectorReader {
   // Replaces *out with the bytes at [position, position + bytes), which are valid only for kAll.
   // Returns an error if the file cannot be read.
   Result<Found> Read(uint64_t position, uint64_t bytes, std::string* out);
-  // Offset in the file of the first sector that was not found by the last call.
+  // File offset of the sector that caused the last Read to return kPart or kDamage.
   uint64_t failed_offset() const { return failed_offset_; }
   uint64_t capacity() const { return ContentBytes(file_->size()); }
 

@@ -124,9 +124,9 @@ class Backend {
   virtual std::unique_ptr<Iterator> NewIterator(const ReadOptions& options) const = 0;
   virtual std::unique_ptr<const Snapshot> GetSnapshot() const = 0;
   virtual Stats GetStats() const = 0;
-  // Call after an error whose cause is gone (there is space again): checks that the disk is
-  // writable, and accepts writes again. Failed writes stay failed. After an error the backend stays
-  // failed.
+  // Call once the cause of an error is gone (for example, there is space again). Checks that the disk is writable,
+  // and accepts writes again. Failed writes are not retried. If Resume returns an error, the backend keeps
+  // refusing writes.
   virtual Status Resume() = 0;
   virtual std::string_view Name() const = 0;
 };

@@ -195,7 +195,7 @@ Result<std::shared_ptr<FileDatabase>> FileDatabase::Open(const BackendOptions& o
 }
 
 void FileDatabase::Destroy(const BackendOptions& options) {
-  // Files::Remove frees the space in steps, which other syncs on the disk need not wait for.
+  // Files::Remove frees the space in small steps, so that other syncs on the disk do not stall.
   ForEachDatabaseFile(options,
                       [](Files& files, const std::string& name) { (void)files.Remove(name); });
   if (FaultInjectionFs* const fault_fs = options.fault_fs; fault_fs != nullptr) {
@@ -273,7 +273,7 @@ class BackendFiles final : public Files {
     const DatabaseLink link{
         .engine = options_.name,
         .folder = fmt::format("{}{:016x}", kDatabaseFolderPrefix, EntropySeed())};
-    (void)CreateDirectories(OptionsOf(link).path);  // The engine reports a folder that is missing.
+    (void)CreateDirectories(OptionsOf(link).path);  // If this fails, opening the engine fails.
     if (const Status status = WriteLink(name, link); !status.ok()) {
       (void)RemoveAll(OptionsOf(link).path);
       return status;
@@ -350,7 +350,7 @@ class BackendFiles final : public Files {
     for (const std::string& name : *names) {
       if (name.starts_with(kDatabaseFolderPrefix)) continue;
       const Result<std::string> folder = DatabaseFolderOf(*links_, name);
-      if (!folder.ok()) return;  // This file may name any database.
+      if (!folder.ok()) return;  // An unreadable link could name any of the databases.
       unlinked.erase(*folder);
     }
     for (const std::string& folder : unlinked) RemoveDatabase(folder);

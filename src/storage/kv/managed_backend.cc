@@ -37,7 +37,7 @@ class ClosedSnapshot final : public Snapshot {
   View view_;
 };
 
-// Opening rewrites the contents of the logs, and creates some small files.
+// Checks that the disk has room to open the engine, which rewrites its write-ahead logs and creates small files.
 Status ProveRoomToOpen(const DiskFiles& files, uint64_t leftover_bytes) {
   uint64_t bytes = uint64_t{1} << 20;
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, files.List());
@@ -165,7 +165,7 @@ Status ManagedBackend::Resume() {
                                        full ? engine_->LeftoverBytes() : 0)
                            .WithContext("cannot resume, the disk still fails"));
   KIWI_RETURN_IF_ERROR(OpenEngine().WithContext("cannot resume"));
-  // Opening has moved the deletions into a table, so a second attempt may need less room.
+  // Retry the compaction that found the disk full. Opening has flushed the deletions, so it may need less room.
   if (failure_.ok() && compaction_due_.exchange(false)) return failure_.Record(engine_->Compact());
   return failure_.Get();
 }

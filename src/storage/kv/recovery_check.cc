@@ -99,8 +99,8 @@ size_t EndOfInvalid(std::string_view file, size_t at) {
   return end;
 }
 
-// Finds a sector in which the record at `at`, or its payload, is all zeros. A power failure may have
-// kept that part from the disk.
+// Returns the offset of a part of the record at `at` that is all zeros up to the end of its sector or of the record.
+// A power failure may have kept that sector from reaching the disk.
 std::optional<uint64_t> FindGap(std::string_view file, size_t at) {
   if (at + kHeader > file.size()) return std::nullopt;
   const size_t end = EndOfInvalid(file, at);
@@ -342,7 +342,7 @@ Status CheckDatabase(const DiskFiles& files, const std::vector<std::string>& nam
   KIWI_ASSIGN_OR_RETURN(const std::string bytes, files.Read(current));
   const LogScan scan =
       ScanLog(bytes, std::string::npos, [&](std::string_view record) { summary->Take(record); });
-  // Edits before a gap suffice if the logs hold all writes since. The engine checks their tables.
+  // Cut the MANIFEST at a gap if the logs hold all writes since the earlier edits. The engine checks the tables.
   if (scan.gap && scan.valid_end != 0) {
     const Result<bool> logged = CheckWals(files, wals, *summary);
     if (logged.ok() && *logged) return files.Cut(current, scan.valid_end);

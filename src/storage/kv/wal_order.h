@@ -34,7 +34,7 @@ class WalOrder {
    public:
     explicit File(std::string_view path) : number_(WalNumber(path)) {}
     virtual ~File() = default;
-    // The engine may append or sync at the same time.
+    // Syncs this file before a newer log file is created. The engine may append or sync concurrently.
     virtual Status SyncForSuccessor() = 0;
 
     void Appended(uint64_t bytes) { size_ += bytes; }
@@ -60,7 +60,7 @@ class WalOrder {
     MutexLock lock(mu_);
     open_.erase(file);
   }
-  // Call before creating a new log file.
+  // Syncs all open log files. Call before creating a new one.
   Status SyncOpen() {
     MutexLock lock(mu_);
     for (File* file : open_) {

@@ -119,8 +119,8 @@ bool TakeEditField(std::string_view* edit, NamedTables* tables, bool* complete) 
          GetLengthPrefixed(edit, &last_key);
 }
 
-// Returns the tables that no edit of the MANIFEST names. Returns none if that is in doubt: there are
-// several MANIFESTs, it is damaged, or a table that it needs is missing. They may be removed only while
+// Returns the table files that no MANIFEST edit names. Returns none if in doubt: there are several MANIFESTs,
+// the MANIFEST is damaged, or a table that it needs is missing. The files may be removed only while
 // the database is closed, and after CheckBeforeRecovery has found that no writes are missing.
 std::vector<std::string> FindLeftoverTables(const DiskFiles& files) {
   const Result<std::vector<std::string>> names = files.List();
@@ -252,12 +252,12 @@ uint64_t NumberProperty(leveldb::DB* db, const char* name) {
   return std::strtoull(text.c_str(), nullptr, 10);
 }
 
-// A second memtable may wait to be flushed.
+// Returns half of write_buffer_bytes, because a second memtable may be waiting for its flush.
 size_t MemtableBytes(const BackendOptions& options) {
   return std::max(options.write_buffer_bytes / 2, size_t{64} << 10);
 }
 
-// Can hold back the compaction that LevelDB begins when it opens, until a memtable is full or flushed.
+// With `hold`, defers the compaction that LevelDB starts on opening until a memtable is full or flushed.
 class LateCompactionEnv final : public leveldb::EnvWrapper {
  public:
   LateCompactionEnv(std::unique_ptr<leveldb::Env> target, bool hold)
@@ -285,21 +285,21 @@ class LateCompactionEnv final : public leveldb::EnvWrapper {
     MutexLock lock(mu_);
     return held_ != nullptr;
   }
-  // Call this before a flush. With too many new tables, it waits for the compaction.
+  // Call before a flush. Starts the deferred compaction if level 0 is so full that the flush would wait for it.
   void ReleaseIfFlushWaits(leveldb::DB* db) {
     constexpr uint64_t kStopWritesTables = 12;
     if (NumberProperty(db, "leveldb.num-files-at-level0") >= kStopWritesTables) Release();
   }
-  // Compacts everything from the top level down, so that deletions drop their keys before those are
-  // copied. LevelDB's automatic compaction may need much more room, and starts unless the next
-  // manual step is already waiting. So each piece of work pauses first.
+  // Compacts all levels from the top down, so that deleted keys are dropped before they are copied. LevelDB's
+  // automatic compaction may need much more room, and starts unless the next manual step is already queued.
+  // So Schedule adds a pause before each piece of work, which gives that step time to be queued.
   void CompactAll(leveldb::DB* db) {
     ReleaseIfFlushWaits(db);
     ++manual_;
     db->CompactRange(nullptr, nullptr);
     --manual_;
   }
-  // Call this before the database closes, which waits for the work.
+  // Starts the deferred compaction, if any. Call before closing the database, which waits for that compaction.
   void Release() {
     MutexLock lock(mu_);
     if (held_ != nullptr) EnvWrapper::Schedule(std::exchange(held_, nullptr), argument_);
@@ -401,7 +401,7 @@ class LevelEngine final : public DiskEngine {
   // LevelDB flushes its memtable at the start of every manual compaction, so compacting an empty
   // range is a flush. An error shows only at the next write.
   Status Flush() override {
-    // The compaction that would follow may not fit.
+    // The automatic compaction after a flush may not fit on the disk, and Compact needs less room.
     if (profile_ == Profile::kLog && !DiskFiles(resources_->path, fault_fs_).HasRoomForCopy())
       return Compact();
     resources_->env->ReleaseIfFlushWaits(db_.get());
@@ -453,7 +453,7 @@ class LevelEngine final : public DiskEngine {
   }
 
  private:
-  // LevelDB logs only mutations, so the note is written as the deletion of a key. Checkpoints get
+  // Writes a sync note (wal_order.h) as the deletion of a key, because LevelDB logs only mutations. Checkpoints get
   // no notes: such keys would make their tables overlap, and a checkpoint is valid only once it is
   // fully flushed.
   Status WriteSyncNote() {
@@ -465,7 +465,7 @@ class LevelEngine final : public DiskEngine {
     leveldb::WriteOptions native;
     native.sync = sync;
     const leveldb::Status s = db_->Write(native, batch);
-    // The next write flushes a full memtable. The cache counts as memory, so this may be early.
+    // The next write flushes a full memtable. MemoryBytes includes the block cache, so this may trigger early.
     LateCompactionEnv& env = *resources_->env;
     if (env.holds_work() && MemoryBytes() >= memtable_bytes_) env.ReleaseIfFlushWaits(db_.get());
     return FromLevel(s);
