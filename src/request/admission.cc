@@ -73,10 +73,10 @@ Placement Redirect::Check(const SessionState& session, const Command& command, A
   if (!(exec ? needs.Add(session.multi.queue) : needs.Add(command, args)))
     return {.error = std::string(kCrossSlot)};
 
-  // The shard comes first, so that one without a leader still redirects to the others.
+  // Check the slot's shard before the leader, so that a shard without a leader still redirects to other shards.
   Placement placement = CheckShard(session, needs);
   if (!placement.error.empty()) return placement;
-  // Every node delivers messages to all nodes.
+  // Pub/sub commands need no redirect to the leader, because any node delivers messages to all nodes.
   if (!command.Is(commands::kPubsub)) {
     const bool write = exec ? session.multi.queue.has_data_write() : IsDataWrite(command);
     Placement on_node = CheckNode(session, needs.slot, write);
@@ -191,7 +191,7 @@ Step Authorizer::LogInByCertificate(Batch& batch) {
     batch.pass.login_wait = LoginWait::kWaiting;
     return Step::kAwaitRead;
   }
-  ConfirmLogin(batch);  // A node that has just caught up stops presuming its users.
+  ConfirmLogin(batch);  // Also tells `users_` if this node has just caught up.
   SessionState& session = batch.session();
   for (const std::string& name : session.record->endpoint.certificate_users) {
     acl::AclUserRef user = users_->Find(name);
@@ -222,7 +222,7 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
         batch, request, node_->leader() == raft::kNoNode ? kNoLeaderError : kBehindError);
   }
   if (IsOnKeyspace(command) || command.Is(commands::kScript)) return std::nullopt;
-  // The guard of the pending writes covers a message that is attached to them.
+  // A PUBLISH that follows pending writes runs at their log position, so their guard also checks its user.
   if (command.Is(Special::kPublish) && batch.has_pending_writes()) return std::nullopt;
   if (MayAwaitLeader(batch)) {
     if (batch.has_pending_writes()) return Step::kEndPass;
@@ -232,8 +232,8 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
   if (!sensitive || !batch.session().login.provisional()) return std::nullopt;
   // The flag lets a change of the user close the connection until the login is confirmed.
   batch.session().record->SetFlag(connection::ClientRecord::kUnconfirmedAccess, true);
-  // A change of users just before the flag was set has not closed this connection, so the next pass
-  // checks again.
+  // A change of users that came just before the flag was set has not closed this connection. In that case, end the
+  // pass, so that the next one checks the login again.
   if (!batch.session().login.is_current()) return Step::kEndPass;
   return std::nullopt;
 }
@@ -257,7 +257,7 @@ std::string Authorizer::CheckPermissions(SessionState& session, const Command& c
                                          int db, bool in_multi) {
   const acl::AclPermissions& permissions = session.user().permissions;
   if (const acl::Denied denied = permissions.Check(command, args, db)) {
-    // After an elided WATCH, the next pass repeats the refusal.
+    // After an elided WATCH (batch.h), the next pass refuses the command again and logs the denial then.
     if (!session.multi.elided_watch)
       recorder_->LogDenied(session, command, {command, args, db}, denied, in_multi);
     return "NOPERM " + DeniedText(denied, session.user().name);
@@ -294,7 +294,7 @@ void Authorizer::RecheckQueued(const SessionState& session, QueuedCommands& queu
 
 namespace {
 
-// An EXEC that cannot run does not use the keyspace, and gets its own error.
+// Returns true if the request will use the keyspace. An EXEC that cannot run does not, so it gets its own error.
 bool UsesKeyspace(const SessionState& session, const Request& request) {
   return request.is_exec() ? session.multi.can_exec() : IsOnKeyspace(*request.command);
 }
@@ -393,7 +393,7 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   if (IsKnownToWrite(session, request)) {
     if (const std::optional<Step> step = AdmitWrite(batch, request)) return step;
   }
-  // The breaker's verdict on a woken client may be hours old.
+  // The breaker does not refuse a woken client, because its verdict dates from before the wait and may be hours old.
   if (batch.submission.refused && !batch.next_has_blocked() && UsesKeyspace(session, request)) {
     breaker_->CountRefused(batch.priority());
     return reject(Breaker::RefusalText(batch.priority()));
@@ -401,8 +401,8 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   return std::nullopt;
 }
 
-// Applies the redirects of cluster mode. An election or a restart is not an outage, so the request
-// waits for its end, as a read outside cluster mode does.
+// Applies the redirects of cluster mode. During an election or just after a restart, the request waits instead of
+// failing with CLUSTERDOWN, as a read outside cluster mode does.
 std::optional<Step> Admission::Place(Batch& batch, Request& request) {
   const Command& command = *request.command;
   Placement placement = redirect_->Check(batch.session(), command, batch.ArgsOf(request));
@@ -419,7 +419,7 @@ std::optional<Step> Admission::Place(Batch& batch, Request& request) {
   return std::nullopt;
 }
 
-// Returns true until the node has caught up for the first time since its start.
+// Returns true if the slot map may be outdated, because the node has not caught up once since its start.
 bool Admission::MayLackSlotMap() const {
   return gate_->open() && !node_->ReadAllowed() &&
          !node_->FreshWithin(std::numeric_limits<int64_t>::max());
@@ -497,7 +497,7 @@ std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
   // A read that follows a write runs at that write's log position, or later.
   if (batch.has_pending_writes()) return std::nullopt;
   if (IsFreshEnough(batch)) {
-    // The node may have applied a change of users since Admit. The next pass then admits it again.
+    // The node may have applied a change of users since Admit. The next pass then admits the request again.
     if (batch.session().login.is_current()) return std::nullopt;
     return Step::kEndPass;
   }

@@ -45,10 +45,10 @@ class ClientGate {
   identity::State state() const { return state_.load(std::memory_order_relaxed); }
   bool open() const { return state() == identity::State::kServing; }
   bool barred() const { return state() == identity::State::kBarred; }
-  // Returns false while kShard closes the gate. The whole shard may then be an old copy that still
-  // has deleted users.
+  // Returns false while kShard closes the gate, that is, until this shard has checked in. Until then the whole shard
+  // may be an old copy whose ACL still has users that were deleted since.
   bool checked_in() const { return checked_in_.load(std::memory_order_relaxed); }
-  // Returns true if waiting will not help, so a client should try another node.
+  // Returns true if the gate will not open soon, so a client should try another node.
   bool hopeless() const { return state() >= identity::State::kBehind; }
 
   // Returns true if the closed gate refuses the command. Call this only if open() is false.
@@ -87,8 +87,8 @@ class ClientGate {
 struct Placement {
   enum class Wait : uint8_t {
     kNone,
-    kLeader,    // The error holds only if no leader appears in time.
-    kCatchUp,   // The error holds only if this node has applied all that is committed.
+    kLeader,    // Wait for a leader. Report `error` only if none appears in time.
+    kCatchUp,   // Apply all committed entries. Report `error` only if it persists.
     kHandover,  // A slot that the command needs is being handed over.
   };
 
@@ -118,8 +118,8 @@ class Redirect {
   bool Serves(const SessionState& session, bool write) const {
     return Serves(node_->leader(), session, write);
   }
-  // Decides whether a command that has passed Check may still run in this shard. `queue` is null
-  // unless the command is EXEC.
+  // Repeats the slot check for a command that has passed Check, because its slot may have moved since. `queue` holds
+  // the transaction's commands if the command is EXEC, and is null otherwise.
   Placement Recheck(const SessionState& session, const commands::Command& command,
                     commands::Args args, const QueuedCommands* queue) const;
 
@@ -129,7 +129,7 @@ class Redirect {
     int slot = commands::kNoSlot;
     bool any_slot = false;
 
-    // Both methods return false if the keys lie in several slots.
+    // Both methods add the slot of the keys, and return false if the keys lie in several slots.
     bool Add(const commands::Command& command, commands::Args args);
     bool Add(const QueuedCommands& queue);
   };
@@ -160,7 +160,7 @@ class Redirect {
 // - Other commands, including the recovery commands, wait for the confirmation. They run without it
 //   if the node is cut off or far behind, so that operators can still work on it.
 //
-// The last rule also holds after the confirmation, because the user may have lost a right since.
+// The last rule also applies to confirmed logins, because the user may have lost a permission since the login.
 // Only the default user is exempt, as long as it has all permissions.
 
 // The class is thread-safe. Only the owner of a batch may pass it or its session in.
@@ -188,7 +188,7 @@ class Authorizer {
   static std::string CheckLogin(SessionState& session, const commands::Command& command);
   std::string CheckPermissions(SessionState& session, const commands::Command& command,
                                commands::Args args, int db, bool in_multi);
-  // Repeats both checks for a command that was admitted before its user changed.
+  // Repeats CheckLogin and CheckPermissions for a command that was admitted before its user changed.
   std::string Recheck(SessionState& session, const commands::Command& command, commands::Args args,
                       int db);
 
@@ -244,12 +244,12 @@ class Admission {
   std::string_view WriteError(const Request& request, bool adds_data = true) const;
   // Returns false if Admit would refuse or redirect the batch's blocked command. Takes no lock.
   bool Serves(const Batch& batch) const;
-  // Returns true if Serves holds for all batches. Takes no lock.
+  // Returns true if Serves() would return true for every batch. Takes no lock.
   bool ServesAll() const { return gate_->open() && (!cluster_enabled() || node_->is_leader()); }
-  // Checks that the request fits into one log record after `used_bytes`, so that all nodes accept
-  // it.
+  // Checks that the request, added to the `used_bytes` that its log record already has, stays within
+  // raft::kRecordBytesMax. Other nodes would refuse a larger record.
   std::optional<Step> AdmitSize(Batch& batch, Request& request, size_t used_bytes);
-  // Checks a request of a skipped pass against the current slot states.
+  // Checks a request against the current slot states, after its pass was skipped because its guard failed.
   Placement RecheckSlots(const Batch& batch, const Request& request) const;
 
   uint64_t slots_version() const { return slots_.version(); }

@@ -132,7 +132,7 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   return status;
 }
 
-// If the thread may not block, a later entry tries again.
+// Writes the key for PlantDivergence. If the write would block and must not, a later entry tries again.
 void Applier::WritePlantedKey() {
   const std::string value = std::to_string(node_id_);
   const std::string_view args[] = {"set", "planted-divergence", value};
@@ -212,7 +212,7 @@ Status Applier::Replay(ApplyPosition& position, std::string_view all) {
     }
     if (reader_.kind() == raft::RecordKind::kOrigin) {
       const raft::Origin& origin = reader_.origin();
-      // A forwarded proposal can be taken only once, so applying it must not stop halfway.
+      // TakeForwarded returns a proposal only once, so leave it to a thread that may block and need not stop halfway.
       if (origin.node == node_id_ && may_block_ == MayBlock::kNo) return WouldWait();
       raft::Proposal* const ours =
           origin.node == node_id_ ? forwarded_->TakeForwarded(origin.incarnation, origin.sequence)
@@ -248,8 +248,8 @@ Status Applier::ReplayRecord(ApplyPosition& position, std::string_view bytes) {
                                                                                : WouldWait();
 }
 
-// Restarts the checksum, because later entries may carry the checksum of a node that did finish the
-// record.
+// Skips a voided record and bans its call. Also restarts the keyspace checksum, because later entries may carry the
+// checksum of a node that did apply the record.
 Status Applier::SkipVoided(ApplyPosition& position, std::string_view bytes) {
   const raft::RecordPosition here{.index = progress_.index, .record = position.ordinal};
   const std::vector<Args> calls = CallsOf(reader_);
@@ -288,7 +288,7 @@ raft::RecordSummary Applier::Summarize(const raft::Entry& entry, uint64_t record
   return {.command = "unknown", .internal = true};
 }
 
-// All nodes call this at the same points of the log, so they refuse the same calls.
+// Reloads the bans from the keyspace. All nodes do so at the same log positions, so they refuse the same calls.
 void Applier::RefreshBans() {
   keyspace::Records::Text text = records().Find(commands::kBansRecord);
   if (text == bans_text_) [[likely]]
@@ -385,7 +385,7 @@ void Applier::RunTransaction(const raft::TransactionRecord& record,
   }
 }
 
-// Returns the same result on all nodes, even if their builds differ.
+// The result is the same on all nodes even if their builds differ, because it depends on the entry's feature level.
 const Command* Applier::FindWrite(const raft::CommandRecord& record) const {
   const Command* const command = CommandTable::Get().Find(record.args);
   const std::string why = ValidateWrite(command, record.args, progress_.position.feature_level);
@@ -478,7 +478,7 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
   for (; pass.applied < pass.next; ++pass.applied) {
     if (pass.applied == prefetched) prefetched = PrefetchRequests(batch, pass.applied);
     if (!ApplyRequest(position, batch, batch.requests[pass.applied])) return false;
-    // A command that blocks again has no reply to hold back for the woken clients.
+    // A command that blocks again has no reply yet, so its batch need not wait for the clients that it woke.
     EndRecord(pass.found_nothing ? nullptr : &batch);
   }
   if (!RemoveKeys(position, batch)) return false;
@@ -542,8 +542,8 @@ bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& reque
     case RequestState::kWaiting:
       KIWI_CHECK(false, "a request of the pass was not executed");
   }
-  // A script's reply can have any size. The remaining requests still run, because the other nodes
-  // apply the writes.
+  // A script's reply can have any size, so check the output limit. Even if it is exceeded, the remaining requests still
+  // run, because the other nodes apply their writes.
   if (replies.size() > kFastBytes) [[unlikely]]
     session.CheckReplyBytes(replies.size());
   if (request.suppressed || batch.pass.found_nothing ||
@@ -575,7 +575,7 @@ bool Applier::ApplyWrite(ApplyPosition& position, Batch& batch, const Request& r
 bool Applier::ApplyRead(const ApplyPosition& position, Batch& batch, const Request& request,
                         ReplyWriter& reply) {
   const Call call = Call::Of(batch, request);
-  // The value was small when the read was attached, but another client may have replaced it.
+  // A net loop leaves a read of a large value to another thread. The value may have grown since the read was attached.
   if (may_block_ == MayBlock::kNo && !IsFast(call.command, call.args) &&
       !NamesSmallValues(*keyspace_, call.command, call.args, call.db, position.access)) {
     return false;

@@ -44,11 +44,11 @@ class InternalWrite;
 struct Request;
 struct RequestPath;
 
-// Returns true if the guarded records take effect: the guard's user has not changed, and neither
-// have the slot states, if the guard demands a version. `slots_version` is their current version.
+// Returns true if the records under `guard` take effect: the guard's user has not changed, and neither have the slot
+// states, if the guard demands a version of them. `slots_version` is the current version of the slot states.
 bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records, uint64_t slots_version);
 
-// Returns the number of commands and transactions.
+// Returns the number of command and transaction records in `records`.
 uint64_t CountRecords(std::string_view records);
 
 class Applier final : public raft::StateMachine {
@@ -134,7 +134,7 @@ class Applier final : public raft::StateMachine {
                 uint64_t db, protocol::ReplyWriter& reply, commands::DeferredReply* deferred,
                 uint64_t client_id = 0);
   bool ApplyBatch(ApplyPosition& position, Batch& batch);
-  // Call this after each record, which is one command, transaction or script. `cause` is the
+  // Notifies listeners and serves woken clients. Call this after each command, transaction or script. `cause` is the
   // record's batch, or null.
   void EndRecord(Batch* cause);
   const keyspace::Records& records() const { return keyspace_->records(); }
@@ -162,12 +162,12 @@ class Applier final : public raft::StateMachine {
                  protocol::ReplyWriter& reply);
   bool ApplyExec(ApplyPosition& position, Batch& batch, const Request& request,
                  protocol::ReplyWriter& reply);
-  // Proposes the commands of the blocked clients that the last record has woken. If `cause` is not
-  // null, its reply waits for them.
+  // Proposes the commands of the blocked clients that the last record has woken. `cause` is that record's batch, or
+  // null. Its reply is held back until those commands have finished.
   void ServeBlocked(Batch* cause);
   bool RemoveKeys(ApplyPosition& position, Batch& batch);
   Status ReplayTransaction(ApplyPosition& position, const raft::TransactionRecord& record);
-  // `resolved` has the command of each write, or null if it cannot run.
+  // `resolved[i]` is the table row of record.commands[i], or null if that command cannot run.
   void RunTransaction(const raft::TransactionRecord& record,
                       std::span<const commands::Command* const> resolved,
                       const keyspace::AccessContext& access, uint64_t seed);

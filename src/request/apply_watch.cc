@@ -137,7 +137,7 @@ int64_t ProcessorNs(clockid_t clock) {
   return time.tv_sec * 1'000'000'000 + time.tv_nsec;
 }
 
-// Stands in for the core dump, which a restart does not leave.
+// Prints a backtrace, because a restart through exec leaves no core dump.
 void WriteBacktrace() {
   std::array<void*, 32> frames{};
   backtrace_symbols_fd(frames.data(), backtrace(frames.data(), frames.size()), STDERR_FILENO);
@@ -210,7 +210,7 @@ void ApplyWatch::Start(std::function<Probe()> probe, std::vector<std::string> re
     struct sigaction action{};
     action.sa_sigaction = OnSignal;
     action.sa_flags = SA_SIGINFO | SA_ONSTACK | SA_RESTART;
-    // The mask survives exec, so the handler must not block the signal that it handles.
+    // The signal mask survives exec, so without SA_NODEFER the restarted process would have this signal blocked.
     action.sa_flags |= SA_NODEFER;
     for (const int number : kFatalSignals) {
       sigaction(number, &action, &g_previous_actions[static_cast<size_t>(number)]);
@@ -229,8 +229,8 @@ Status ApplyWatch::Store(const raft::MarkRule& rule) {
   MutexLock lock(file_mu_);
   rule_ = rule;
   Status status = OpenAndSync();
-  // Without a file the node only loses its ability to void records. A stale file could give a false
-  // proof.
+  // If the write has failed, remove the file and carry on: without it, the node only loses its ability to void
+  // records, whereas a stale file could falsely prove that a record was never applied.
   if (status.ok() || rule.idle.proof || !RemoveApplyMark(dir_).ok()) return status;
   KIWI_LOG(kWarn, "this node cannot mark a record that stops it error=\"{}\"", status.message());
   file_missing_ = true;
@@ -318,7 +318,7 @@ void ApplyWatch::OnSignal(int number, siginfo_t* info, void* /*context*/) {
     if (sample.name != nullptr) watch->Fail(sample);
   }
   if (hang) _exit(1);
-  // The previous action writes the core dump or a sanitizer's report. A fault repeats by itself.
+  // Restore the previous action, which writes the core dump or a sanitizer's report. A fault recurs on return.
   sigaction(number, &g_previous_actions[static_cast<size_t>(number)], nullptr);
   if (info->si_code <= 0 || number == SIGTRAP) raise(number);
 }
@@ -362,8 +362,8 @@ void ApplyWatch::Run() {
   }
 }
 
-// Judges a hang by CPU time and by the number of samples, so that neither a busy machine nor a
-// paused process looks like one.
+// Detects a hang by CPU time and by the number of samples, not by wall time. So neither a busy machine nor a paused
+// process looks like a hang.
 void ApplyWatch::Follow(const Sample& sample) {
   const bool traced = sample.position.index <= trace_end_;
   if (!traced) Mark(sample);

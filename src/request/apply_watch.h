@@ -34,7 +34,7 @@ inline constexpr char kApplyMarkFileName[] = "apply-mark";
 
 struct StoredMark {
   raft::ApplyMark mark;
-  bool replaying = false;  // The run had not yet applied the log with which it started.
+  bool replaying = false;  // The run ended before it had replayed its existing log.
   std::string command;
 
   // Returns "position=INDEX:RECORD command=NAME".
@@ -52,7 +52,7 @@ class ApplyWatch {
   struct Probe {
     raft::LogIndex applied = 0;
     int64_t processor_ms_max = 0;    // More CPU time than any record within its budget needs.
-    bool writes_checkpoint = false;  // A record may then wait for the disk.
+    bool writes_checkpoint = false;  // A checkpoint is running, so a record may wait for disk.
   };
 
   ApplyWatch() = default;
@@ -101,7 +101,7 @@ class ApplyWatch {
     std::string command;  // "position=INDEX:RECORD command=NAME"
     int64_t ms = 0;
   };
-  // Returns the command that has been running for a second or more. Any thread may call this.
+  // Returns the current command if it has been running for a second or more. Any thread may call this.
   std::optional<Stall> stall() const KIWI_EXCLUDES(mu_);
 
  private:
@@ -126,7 +126,7 @@ class ApplyWatch {
   // Marks the record in advance. A sample without a name clears the mark.
   void Mark(const Sample& sample) KIWI_EXCLUDES(file_mu_);
   Status OpenAndSync() KIWI_REQUIRES(file_mu_);
-  // A signal handler may call this.
+  // Writes the mark file without syncing it. Returns false on failure. A signal handler may call this.
   bool Write(const raft::ApplyMark& mark, std::string_view command) const KIWI_REQUIRES(file_mu_);
 
   // Constant after Open and Start.

@@ -28,7 +28,7 @@ uint64_t HashProgram(Args call) {
   return program.empty() ? 0 : Checksum64(program);
 }
 
-// Ignores what a retry may change: the receipt, the case of the command name, and how the script is named.
+// Hashes the calls, ignoring what a retry may change: the ONCE receipt, the command name's case, the script's naming.
 uint64_t HashCalls(LoggedCalls calls) {
   uint64_t hash = 0;
   for (const Args call : calls) {
@@ -41,7 +41,7 @@ uint64_t HashCalls(LoggedCalls calls) {
   return hash;
 }
 
-// Nothing is left to do: nodes act on this record when they scan the log ahead of the applier.
+// Only replies OK, because nodes act on _void earlier, when they scan the log ahead of the applier.
 void ApplyVoid(Context& ctx) { ctx.reply.Ok(); }
 
 void ApplyUnban(Context& ctx) {

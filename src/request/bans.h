@@ -1,5 +1,5 @@
-// Bans the call of a voided record (docs/decisions/048-poison-records.md). Clients send a lost call again, and it would
-// stop the cluster again. The bans are a record of the keyspace, so all nodes refuse the same calls.
+// Bans the call of a voided record (docs/decisions/048-poison-records.md). Otherwise a client that retries the call
+// would crash or hang the cluster again. The bans are stored in the keyspace, so all nodes refuse the same calls.
 #pragma once
 
 #include <cstdint>

@@ -86,8 +86,8 @@ void Batch::Reset() {
 
 uint64_t Batch::BeginPass(uint64_t slots_version) {
   pass.Begin();
-  // An uploaded request is not admitted again, so its guard must demand the states of its
-  // admission.
+  // A request that continues after its upload is not admitted again, so its guard must keep demanding the version of
+  // the slot states under which it was admitted.
   if (!IsUploaded(pass.next)) pass.slots_version = slots_version;
   outcome.deferred.copies_left() = kMaxBytesAtOnce;
   return pass.timer.Restart();
@@ -154,7 +154,7 @@ Step Batch::LogWrite(Request& request) {
   return next_blocks() ? EndPassAfterRequest() : Step::kDone;
 }
 
-// CLIENT REPLY SKIP counts requests, so a blocking command that runs again must not ask again.
+// Calls DropsReply only once per request, even if the request runs again, because CLIENT REPLY SKIP counts the calls.
 void Batch::DecideSuppression(Request& request) {
   if (std::exchange(request.suppression_decided, true)) return;
   const bool sends_messages =

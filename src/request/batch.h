@@ -18,9 +18,9 @@
 // attached to that log position, and the applier runs it there. So is a short script that cannot
 // write.
 //
-// No other client's write can come between the requests of a pass. So a WATCH that follows a write
-// needs to watch nothing, if the same pass reaches its EXEC, DISCARD or UNWATCH without another
-// write. Otherwise the pass ends before the WATCH, and the next one runs it anew.
+// No other client's write can come between the requests of a pass. So a WATCH that follows a write is "elided": it
+// registers no keys. This holds only if the same pass reaches the EXEC, DISCARD or UNWATCH without another write.
+// Otherwise the pass is rewound to end before the WATCH, and the next pass runs the WATCH normally.
 //
 // A pass also ends in these cases:
 //   - A slow request must see the pass's writes.
@@ -88,8 +88,8 @@ struct Request {
   RequestState state = RequestState::kWaiting;
   uint8_t resp_version = 2;      // The session's protocol version at execution.
   bool suppressed = false;       // CLIENT REPLY OFF or SKIP drops the reply.
-  bool expiry_proposed = false;  // The read now judges expiry by the replicated clock alone.
-  uint8_t expiry_failures = 0;   // Deletions of expired keys that a leader change has lost.
+  bool expiry_proposed = false;  // The read has logged its deletions, and will not do so again.
+  uint8_t expiry_failures = 0;   // How often a leader change has lost those deletions.
   bool suppression_decided = false;
   bool tracking_decided = false;
   bool reported = false;       // The statistics already count this WATCH or MULTI.
@@ -208,9 +208,9 @@ class BlockedWait {
 
  private:
   friend class BlockedClients;
-  uint64_t place_ = 0;  // The position among all waiting clients. 0 before the first wait.
+  uint64_t place_ = 0;  // Order of arrival among waiting clients. 0 before the first wait.
   WaitEnd end_ = WaitEnd::kNone;
-  BlockedQueue* queue_ = nullptr;  // Set while the client has its turn.
+  BlockedQueue* queue_ = nullptr;  // The queue that woke the client, until its command ends.
 };
 
 class Batch;
@@ -276,7 +276,7 @@ struct Pass {
   // The version of the slot states before the first request was admitted. The guard also demands
   // it.
   uint64_t slots_version = 0;
-  bool skipped = false;  // All nodes have skipped the records, which wait to be proposed again.
+  bool skipped = false;  // The guard has failed, so the records must be proposed again.
   // Expired keys that the last records of the pass remove before the next request runs.
   std::vector<Removal> removals;
   // The pass's share of the memory budget, in bytes: `taken` from the budget in total, `growth`
@@ -302,7 +302,7 @@ struct Pass {
   bool reads_refused = false;     // The freshness of this node's data was not confirmed in time.
   bool awaited_replicas = false;  // The next request is a WAIT that has finished waiting.
   bool met_handover = false;      // A request has had to wait for its slot.
-  uint64_t given_up_slots_version = 0;  // The slot states on which a wait has timed out.
+  uint64_t given_up_slots_version = 0;  // The slots_version at which a slot wait has given up.
 
   bool gave_up_on_slots() const { return given_up_slots_version == slots_version; }
   void Begin();  // Resets the state for the next pass.

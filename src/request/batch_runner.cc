@@ -63,7 +63,7 @@ void TakeBackWatch(Batch& batch) {
   }
 }
 
-// CLIENT CACHING applies to one request, so a repeated attempt must not ask again.
+// Decides once per request whether its keys are tracked, because Decide consumes the CLIENT CACHING flag.
 void DecideTracking(SessionState& session, Request& request) {
   if (!session.tracking().on() || std::exchange(request.tracking_decided, true)) return;
   request.tracked = session.tracking().Decide(*request.command);
@@ -200,8 +200,8 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   request.resp_version = static_cast<uint8_t>(session.resp_version());
   request.db = session.db();
 
-  // Continue a request that was admitted before. A blocked client is admitted again only when there
-  // is something to take, or when this node has stopped serving.
+  // Continue a request that was admitted before. A blocked client is admitted again only when one of its keys has an
+  // element, or when this node has stopped serving.
   if (batch.IsUploaded(batch.pass.next)) return FinishUpload(batch, request);
   if (batch.next_blocks() && (batch.wait.end() != WaitEnd::kNone ||
                               (batch.wait.waited() && path_.admission.Serves(batch)))) {
@@ -351,7 +351,7 @@ void BatchRunner::RunDeferredReply(Batch& batch) {
 }
 
 void BatchRunner::RunWoken(Batch& batch, Batch* cause) {
-  // An ordinary pass ends the wait of a closed connection, or continues it during a pause.
+  // If the connection is closed or CLIENT PAUSE is on, use an ordinary pass, which ends or continues the wait.
   if (batch.session().closed() || path_.dispatcher.paused()) return path_.dispatcher.Resume(batch);
   batch.BeginPass(path_.admission.slots_version());
   batch.session().SetBlocked(false);
@@ -385,7 +385,7 @@ void BatchRunner::ProposeFromApplier(Batch& batch) {
   net::Loop& home = batch.session().loop();
   const net::LoopHold hold(home);
   Propose(batch);
-  home.Wake();  // Its iteration writes the log.
+  home.Wake();  // The loop writes the log at the end of its iteration.
 }
 
 void BatchRunner::OnApplied(Batch& batch) {
@@ -401,14 +401,14 @@ void BatchRunner::OnSkipped(Batch& batch, uint64_t user_digest) {
   ProposeAgain(batch);
 }
 
-// The requests of a pass stay together, because some have changed the session already. If one must
-// wait for its slot, all do.
+// Proposes a skipped pass again. Its requests stay together, because some have already changed the session. So if one
+// must wait for its slot, all do.
 void BatchRunner::ProposeAgain(Batch& batch) {
   Pass& pass = batch.pass;
   pass.slots_version = path_.admission.slots_version();
   pass.skipped = false;
   if (MustAwaitSlots(batch)) {
-    // A woken client must not make the client that woke it wait too.
+    // Restart a woken client's command. Waiting here would also hold back the reply to the client that woke it.
     if (LogsBlockingCommand(batch)) return RunAgain(batch);
     pass.skipped = true;
     return path_.slot_waits.Add(batch);
@@ -442,8 +442,8 @@ bool BatchRunner::MustAwaitSlots(const Batch& batch) const {
   return false;
 }
 
-// Rejects a request of a skipped pass and returns true if it has lost its permission or its slot.
-// If the slot has only just been frozen, the new guard fails too.
+// Rejects a request of a skipped pass and returns true if it has lost its permission or its slot. A slot that was
+// frozen after MustAwaitSlots is not rejected here: the new guard then fails, and the pass is checked again.
 bool BatchRunner::RejectIfRevoked(Batch& batch, Request& request) {
   const std::string denied = path_.authorizer.Recheck(batch.session(), *request.command,
                                                       batch.ArgsOf(request), request.db);
@@ -495,7 +495,7 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   batch.outcome.times.sampled = false;
   if (!by_storage && (unknown || error == ProposalError::kNotLeader)) RetryExpiry(batch);
 
-  // If a client has left, its later writes must not run without this one.
+  // The write is not retried because its client has left. Close the session, so that its later writes do not run.
   if (error == ProposalError::kNotLeader && !batch.WantsRetry()) batch.session().CloseAfterReply();
   std::string text(ProposalErrorText(error));
   if (path_.gate.barred()) {
@@ -518,8 +518,8 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
       path_.recorder.counters().RecordError(text);
     }
   }
-  // The request that waits for memory would fail in the same way. After a leader change it tries
-  // again.
+  // If the pass only waited for memory, reject the request that needs it, because that write would fail in the same
+  // way. If the outcome is unknown, as after a leader change, the request tries again instead.
   if (pass.reservation.awaited && !unknown) {
     pass.encoded.clear();
     path_.recorder.RejectVerbatim(batch, batch.requests[pass.next], text);

@@ -23,8 +23,8 @@ class BatchRunner {
   void RunPass(Batch& batch);
   // Writes the next portion of the last pass's deferred replies.
   void RunDeferredReply(Batch& batch);
-  // Admits and proposes the command of a client that the applier has woken. The reply to `cause`,
-  // which may be null and stays with the caller, waits for that command.
+  // Admits and proposes the command of a client that the applier has woken. `cause` is the batch that woke it, or null.
+  // The caller keeps `cause`, whose reply is held back until the woken command has finished.
   void RunWoken(Batch& batch, Batch* cause);
   // Continues after the writes of a pass have been applied, or have failed as a whole.
   void OnApplied(Batch& batch);

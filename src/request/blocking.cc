@@ -49,7 +49,7 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
   WaitEnd end = WaitEnd::kNone;
   {
     MutexLock lock(mu_);
-    // A thread that ends a wait sets one of these flags before it looks for the client here, so the
+    // A thread that ends a wait sets one of the flags below before it looks for the client in waiters_, so the
     // signal cannot be missed.
     if (stopping_) end = WaitEnd::kShutdown;
     const SessionState& session = batch.session();
@@ -71,7 +71,7 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
         BlockedQueue& queue = QueueOf(request.db, args[static_cast<size_t>(i)], blocking, name);
         if (queue.clients.emplace(batch.wait.place_, id).second) waiter.queues.push_back(&queue);
         if (blocking.version == nullptr || db == nullptr) continue;
-        // All clients of the queue have seen the current version.
+        // Remember the version that this client has seen, so that only a later change of the key wakes the queue.
         const keyspace::Object* const object = db->FindNoTouch(queue.key);
         if (object != nullptr && object->type() == blocking.type) {
           queue.version = blocking.version(*object);
@@ -247,7 +247,7 @@ void BlockedClients::Wake(BlockedQueue& queue) {
   woken_.store(true, std::memory_order_relaxed);
 }
 
-// The stripe locks order this call with the Add of any client that has checked the key.
+// The stripe locks order this call with Add, so a client that has found the key empty cannot miss the change.
 void BlockedClients::OnKeyChanged(const keyspace::KeyChange& change) {
   if (count_.load(std::memory_order_relaxed) == 0) return;
   MutexLock lock(mu_);
@@ -333,7 +333,7 @@ void BlockedClients::CommandDone(Batch& batch, Outcome outcome) {
     const bool waits = !queue.clients.empty();
     if (waits && outcome == Outcome::kAnswered && queue.servable > queue.in_flight) Wake(queue);
     if (waits && outcome == Outcome::kFailed) {
-      // The next client gets the turn, and passes it on if it cannot use it.
+      // Wake the next client. If that one cannot use the key either, it wakes its own successor.
       ++queue.in_flight;
       if (Batch* const next = First(queue, &resumed); next != nullptr) {
         resumed.push_back(Take(next->session().id()));
@@ -551,8 +551,8 @@ bool PopsFromAnyKey(const Request& request) {
 
 enum class Found : uint8_t { kNothing, kResult, kWrongTypeFirst };
 
-// Once a command has waited, only a key of its type ends the wait. As in Valkey, it then fails if
-// an earlier key holds another type.
+// Checks whether the blocking command can be answered now. Once it has waited, only a key of the command's type ends
+// the wait. As in Valkey, the command then fails if an earlier key holds another type.
 Found FindResult(const Batch& batch, const Request& request, const keyspace::Db& db) {
   const commands::Blocking& blocking = *request.command->spec->blocking;
   const Args args = batch.ArgsOf(request);
@@ -569,8 +569,8 @@ Found FindResult(const Batch& batch, const Request& request, const keyspace::Db&
   return Found::kNothing;
 }
 
-// BlockedClients ends only the waits that it holds. A woken client whose pop was lost with a leader
-// is not among them, and may have left or timed out meanwhile.
+// Returns why the wait has ended, or kNone. BlockedClients ends only the waits that it holds, so this also checks for
+// the disconnect or timeout of a woken client whose pop was lost in a leader change.
 WaitEnd EndOfWait(const Batch& batch, const Request& request, int64_t now_ns) {
   const BlockedWait& wait = batch.wait;
   if (batch.session().closed()) return WaitEnd::kClosed;
@@ -647,7 +647,7 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
                                   keyspace::LockMode::kSharedBriefly, ThreadMayBlock());
   if (!lock.held()) return batch.MoveToWorker();
   if (reads_->SlotsChanged(batch)) return Step::kEndPass;
-  // A client that has waited comes here before admission, which redirects it if its slot has left.
+  // A client that has waited gets here before admission. If its slot has moved away, let admission redirect it.
   const keyspace::SlotState slot = StateOfSlot(keyspace_->slots(), *request.command, args);
   if (slot == keyspace::SlotState::kForeign) return std::nullopt;
   const keyspace::Db db(*keyspace_, request.db, reads_->Now(&due));
@@ -667,7 +667,7 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
   // A monitor sees the command before any INFO that counts its client as blocked.
   if (!ready && !batch.wait.waited()) recorder_->Show(batch, Call::Of(batch, request));
   session.SetBlocked(!ready);
-  // Also set if the command is ready, because it waits after all if its attempt finds nothing.
+  // Set the alarm even if the command is ready, because it must wait after all if it finds nothing when applied.
   BlockedWait& wait = batch.wait;
   const int64_t recheck_ns = DeadlineNs(blocking.recheck_ms ? blocking.recheck_ms(args, db) : 0);
   const bool rechecks = recheck_ns != 0 && (wait.deadline_ns == 0 || recheck_ns < wait.deadline_ns);
@@ -733,7 +733,7 @@ Step BlockingController::AnswerUnserved(Batch& batch, Request& request, std::str
 
 bool BlockingController::FinishAttempt(Batch& batch, std::string_view reply) {
   Pass& pass = batch.pass;
-  // A key has changed its type, perhaps the one that woke the client. FindResult decides again.
+  // An error may mean that a key has changed its type since the wakeup. Retry, so that FindResult checks the keys.
   pass.retry_keys = reply.starts_with('-') && batch.wait.waited() &&
                     PopsFromAnyKey(batch.requests[batch.wait.request]);
   const bool null = ReplyWriter::IsNull(reply);
@@ -783,7 +783,7 @@ bool BlockingController::MaySeeElements(const Batch& batch, const Request& reque
          NamesAwaitedKey(*request.command, batch.ArgsOf(request));
 }
 
-// Ignores the database, because MOVE and COPY write into another one.
+// Returns true if a client waits for one of the call's keys, in any database, because MOVE and COPY write to another.
 bool BlockingController::NamesAwaitedKey(const Command& command, Args args) const {
   return std::ranges::any_of(KeyPositions(command, args),
                              [&](size_t i) { return blocked_->WaitsFor(args[i]); });

@@ -54,7 +54,7 @@ struct BlockedQueue {
   std::string key;
   std::map<uint64_t, uint64_t> clients;  // Client ids by position.
   size_t in_flight = 0;                  // Woken clients whose commands are in flight.
-  size_t servable = 0;                   // How many clients the key's last change can serve.
+  size_t servable = 0;                   // How many clients the key can serve since it changed.
   uint64_t version = 0;                  // Blocking::version at that change.
   bool recheck = false;                  // All clients must check the key again themselves.
   bool woken = false;                    // The next TakeServable will visit the queue.
@@ -67,9 +67,9 @@ class BlockedClients final : public keyspace::ChangeListener {
   BlockedClients(Clock* clock, Dispatcher* dispatcher);
   ~BlockedClients() override;  // Calls Stop().
 
-  // Blocks the batch's next command and takes ownership of `batch`. `db` is the database in which
-  // the command found nothing, and the caller still holds its stripes. `db` is null if the applier
-  // tried the command.
+  // Blocks the batch's next command and takes ownership of `batch`. `db` is the database in which the command found
+  // nothing, and the caller still holds the command's stripes. `db` is null if a woken command found nothing when it
+  // was applied, and now waits again.
   void Add(Batch& batch, const keyspace::Db* db = nullptr) KIWI_EXCLUDES(mu_);
   // Resumes the client's batch with `end` as BlockedWait::end(). Does nothing if the client does
   // not wait.
@@ -106,8 +106,8 @@ class BlockedClients final : public keyspace::ChangeListener {
     kFoundNothing,  // The client waits again.
     kFailed,        // The key's state is unknown, so the next client checks it itself.
   };
-  // Ends the batch's turn, if it has one. Unless the outcome is kFailed, the applier must call
-  // TakeServable next.
+  // Reports the result of a batch from TakeServable, so that the next client can be served. Does nothing for other
+  // batches. Unless the outcome is kFailed, the applier must call TakeServable next.
   void CommandDone(Batch& batch, Outcome outcome) KIWI_EXCLUDES(mu_);
 
   // Makes the clients whose slots have changed their state check their keys again. The caller holds
@@ -130,7 +130,7 @@ class BlockedClients final : public keyspace::ChangeListener {
 
   BlockedQueue& QueueOf(int db, std::string_view key, const commands::Blocking& blocking,
                         const std::string& name) KIWI_REQUIRES(mu_);
-  // Ends the batch's turn and returns the queue that it was taken from, which may now be idle.
+  // Stops counting a woken batch as in flight. Returns the queue that it was taken from, which may now be idle.
   BlockedQueue& EndTurn(Batch& batch) KIWI_REQUIRES(mu_);
   void DropIfIdle(BlockedQueue& queue) KIWI_REQUIRES(mu_);
   void Wake(BlockedQueue& queue) KIWI_REQUIRES(mu_);
@@ -290,11 +290,11 @@ class BlockingController {
   std::optional<Step> AwaitKeys(Batch& batch, Request& request);
   std::optional<Step> AwaitReplicas(Batch& batch, Request& request);
 
-  // Ends the turn of a blocking command that was applied. Returns true if it must wait again.
+  // Handles the reply of a blocking command that was applied. Returns true if the command must wait again.
   bool FinishAttempt(Batch& batch, std::string_view reply);
   // Blocks a command that found nothing again, at its old position. Transfers ownership of `batch`.
   void WaitAgain(Batch& batch);
-  // Ends the wait of a request that has taken nothing, and passes its turn to the next client.
+  // Ends the wait of a request that has taken no element. If it had been woken, the next client is woken instead.
   void EndWait(Batch& batch);
 
   // Returns how the write that the request has added to the pass may wake a client.

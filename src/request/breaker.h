@@ -17,8 +17,8 @@ namespace kiwi::request {
 
 struct BreakerSettings {
   runtime::BreakerOptions circuit;
-  // Limits by priority, without effect for Critical. Both start when a batch is queued. timeout_ms
-  // ends at its replies, and queue_deadline_ms at the start of its execution.
+  // Limits by priority, without effect for Critical. Both count from the time a batch is queued: timeout_ms until its
+  // replies are ready, and queue_deadline_ms until it starts to run.
   std::array<int64_t, runtime::kPriorityCount> timeout_ms = {0, 30'000, 20'000, 10'000};
   std::array<int64_t, runtime::kPriorityCount> queue_deadline_ms = {0, 20'000, 10'000, 5'000};
 };

@@ -27,7 +27,7 @@ void CallAuditor::Add(const SessionState& session, std::optional<AuditCall> desc
 
 void CallAuditor::OnFinished(const SessionState& session, const Call& call, std::string_view error,
                              uint64_t log_index, std::vector<AuditCall> nested) const {
-  // A replica acknowledges its stream every second.
+  // Do not audit REPLCONF from replicas, which acknowledge the stream every second.
   if (session.follows() && call.command.full_name == "replconf") return;
   for (AuditCall& inner : nested) {
     const bool ran = inner.result == AuditResult::kOk || inner.result == AuditResult::kError;
@@ -35,7 +35,7 @@ void CallAuditor::OnFinished(const SessionState& session, const Call& call, std:
     log_->AddCall(session.login.Audited(), inner);
   }
   AuditResult result = error.empty() ? AuditResult::kOk : AuditResult::kError;
-  // A thread that waits for a client's internal write also applies the writes of other clients.
+  // Check that the scope is this session's: a thread that waits for an internal write also applies others' writes.
   if (const auto* const own = ClientWriteScope::Current(); own != nullptr && own->IsFor(session)) {
     log_index = std::max(log_index, own->log_index());
     if (own->outcome_unknown()) result = AuditResult::kUnknown;
@@ -201,7 +201,7 @@ Step CommandRecorder::RejectVerbatim(Batch& batch, Request& request, std::string
   return AnswerRejected(batch, request, error);
 }
 
-// The name of an unknown command may be anything, even a password.
+// Unknown commands are not audited, because the name may be anything, even a password.
 void CommandRecorder::AuditRejected(const Batch& batch, const Request& request,
                                     std::string_view error) const {
   if (auditor_.enabled() && request.command != nullptr)
@@ -209,7 +209,7 @@ void CommandRecorder::AuditRejected(const Batch& batch, const Request& request,
 }
 
 Step CommandRecorder::AnswerRejected(Batch& batch, Request& request, std::string_view error) {
-  // A request that was left to the applier has no part in a transaction that is open by now.
+  // Only a request that has not run yet aborts the open transaction. Others were sent before that MULTI.
   if (request.state == RequestState::kWaiting) {
     MultiState& multi = batch.session().multi;
     if (request.is_exec()) multi.End();
@@ -326,7 +326,7 @@ void CommandRecorder::Scope::AddNested(const commands::ScriptCommand& nested) {
   }
 }
 
-// A script ends after its commands, so it is reported after them.
+// Passes slow or large calls to on_slow_. A script's commands come first, because they end before the script.
 void CommandRecorder::Scope::ReportSize(int64_t elapsed_ns) {
   if (script_ != nullptr) {
     for (const SlowCall& slow : script_->slow_calls) {
@@ -382,7 +382,7 @@ void CommandRecorder::Scope::Finish(uint64_t log_index) {
     const bool counted = script_ != nullptr && !script_->last_error.empty() &&
                          error.starts_with(script_->last_error);
     if (!counted) block.RecordError(error);
-    // A script may put data into its error.
+    // Hide a script's error text from the span, because it may contain data.
     batch_.NoteError(script_ != nullptr ? "_OTHER" : error);
   }
 

@@ -52,7 +52,7 @@ class CallAuditor {
   // the applier has run it as a write. `nested` holds the commands that its script has called.
   void OnFinished(const SessionState& session, const Call& call, std::string_view error,
                   uint64_t log_index, std::vector<acl::AuditCall> nested) const;
-  // Adds a script's command to `nested`, whose size stays bounded.
+  // Appends a command that a script has called to `nested`. Beyond a limit, similar calls are merged.
   void OnNested(const commands::ScriptCommand& command, std::vector<acl::AuditCall>* nested) const;
   // Records a call that does not run. Ignores NOPERM, which OnDenied records.
   void OnRefused(const SessionState& session, const Call& call, std::string_view error) const;
@@ -110,8 +110,8 @@ class CommandRecorder {
   // Reports the requests of a pass whose proposal has failed, or has an unknown outcome.
   void NoteFailedPass(const Batch& batch, std::string_view error, bool unknown) const;
 
-  // Shows a call to MONITOR although it does not run now. A call that blocks is not shown again
-  // when it runs.
+  // Shows a call to MONITOR that does not run now, because it blocks or is rejected. A blocked call is not shown again
+  // when it finally runs.
   void Show(const Batch& batch, const Call& call);
   bool monitored() const { return monitors_->any(); }
 
@@ -176,7 +176,7 @@ class CommandRecorder::Scope {
     std::vector<std::string> args;
     CallSize size;
   };
-  // The commands of a script are reported together with the script, whose attempt may be repeated.
+  // Collects the commands that a script calls. They are reported only by Finish, because the script may be run again.
   struct NestedCommands {
     Scope* outer = nullptr;
     std::vector<connection::PushMessage> monitor_lines;

@@ -641,8 +641,8 @@ constexpr CommandSpec kClientCommands[] = {
 
 // --- WAIT and WAITAOF ---
 
-// Counts the other nodes that have the connection's last write in their logs. The write was acknowledged, so these
-// and the leader are a majority. The batch runner does the waiting before it calls this handler.
+// Replies with the number of other nodes whose logs have the connection's last write. With the leader they are a
+// majority, because the write was acknowledged. The batch runner does the waiting before it calls this handler.
 void Wait(Context& ctx) {
   int64_t replicas = 0;
   int64_t timeout_ms = 0;

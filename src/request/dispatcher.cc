@@ -130,7 +130,7 @@ int64_t LoopState::TakeDelayUs() {
   const uint64_t events = stats.reads + stats.tasks;
   const bool idle = events == seen_events_;
   seen_events_ = events;
-  // The smoothed value of an idle loop is stale. busy_us shows a long iteration immediately.
+  // iteration_us is a moving average, and is stale on an idle loop. busy_us shows a long iteration immediately.
   return std::max(loop_->busy_us(), idle ? 0 : loop_->iteration_us());
 }
 
@@ -151,7 +151,7 @@ SubmitResult Dispatcher::Submit(Batch& batch) {
     PushWithoutWaiting(batch, affinity);
     return {};
   }
-  // Fast batches wait for the end of the loop's iteration, so a worker would overtake them.
+  // Queue a slow batch behind the pending fast ones. Those wait for the loop, so a worker would overtake them.
   if (affinity == Affinity::kWorkerOnly && channel_.TryPushBehindFast(&batch, batch.priority()))
     return {};
   return {.ticket = channel_.Push(&batch, batch.priority(), affinity)};
@@ -201,7 +201,7 @@ void Dispatcher::Pause(PauseMode mode, int64_t until_ms) {
   pause_until_ms_ = std::max(pause_until_ms_.load(), until_ms);
 }
 
-// A request that has waited may end during a pause. BlockingController keeps it from writing.
+// A request that has already waited is not held, so that it can time out. BlockingController keeps it from writing.
 bool Dispatcher::Holds(const Batch& batch) const {
   return paused() && !batch.next_has_blocked() && !batch.pass.awaited_replicas &&
          (pause_all_.load(std::memory_order_relaxed) || batch.MayReplicate());

@@ -229,7 +229,7 @@ class Dispatcher {
   SubmitResult Submit(Batch& batch);
   // Gives a batch that still waits for room back to its session. Returns false if it is too late.
   bool Withdraw(runtime::WaitTicket ticket, runtime::Priority priority);
-  // Queues a batch that continues. If its level is full, a fast batch goes into Critical, and a
+  // Queues a batch for a further pass or after a wait. If its level is full, a fast batch goes into Critical, and a
   // slow one waits for room.
   void Resume(Batch& batch);
   // Notes that a submitted batch is back in its session with all replies written.

@@ -39,7 +39,7 @@ constexpr int64_t kAdviceIntervalNs = 10'000'000'000;
 constexpr uint64_t kSegmentBytesMin = 1 << 20;
 constexpr uint64_t kSegmentBytesMax = 16 << 20;
 constexpr uint64_t kSegmentsPerCheckpoint = 4;
-// A log that resumes takes two segments of the reserve. The rest is for a checkpoint.
+// The disk reserve holds this many segments. A log that resumes on a full disk takes two, and a checkpoint the rest.
 constexpr uint64_t kSegmentsPerReserve = 4;
 // A checkpoint is written and read in order, so its database needs little memory.
 constexpr size_t kStateBufferBytes = 16 << 20;
@@ -59,8 +59,8 @@ uint64_t ReserveBytesOf(const EngineOptions& options) {
                                options.log_buffer_bytes);
 }
 
-// The entry has no timestamp, because earlier entries that are not applied yet may change the
-// clock's offset.
+// Encodes the ticket's commands as a log entry. It has no timestamp, because earlier entries that are not applied yet
+// may still change the replicated clock's offset.
 raft::Payload EncodeFirstEntry(const identity::Ticket& ticket) {
   if (ticket.commands.empty()) return nullptr;
   auto data = std::make_shared<std::string>();
@@ -72,8 +72,8 @@ raft::Payload EncodeFirstEntry(const identity::Ticket& ticket) {
   return data;
 }
 
-// Returns true if the ticket continues the disk's log. The log of the engine `memory` does not
-// survive the restart, so such a donor stages its data.
+// Returns true if the ticket continues the existing log. That is impossible with the log engine `memory`, whose log
+// does not survive the restart; such a node stages its data in a file instead.
 bool KeepsLog(const datadir::Identity& identity, bool persistent) {
   return persistent && identity.keeps_log();
 }
@@ -186,7 +186,7 @@ Status Engine::ChooseIdentity(const EngineOptions& options) {
     return datadir::ClearForTicket(place, identity_);
   if (!datadir::IsBlank(place)) {
     if (identity_.ticket) return {};
-    // A wrong option is the likelier cause, and ClaimData names it.
+    // The ticket is missing. A wrong option is a likelier cause than damage, so let ClaimData report that first.
     KIWI_RETURN_IF_ERROR(datadir::ClaimData(place).status());
     KIWI_RETURN_IF_ERROR(stored.status());
     return {StatusCode::kCorruption,
@@ -198,8 +198,8 @@ Status Engine::ChooseIdentity(const EngineOptions& options) {
   const Result<std::string> staged = staged_.Name(feature_level_);
   KIWI_RETURN_IF_ERROR(staged.status().WithContext(staged_.path()));
   staged_name_ = *staged;
-  // A clone with cluster-enabled waits for an operator, because it could be sent clients of the
-  // original.
+  // A node without a raft port founds a cluster of its own. But with a staged file and cluster-enabled it waits for an
+  // operator, because as a clone it could be sent the clients of the original cluster.
   if (options.self.raft_port == 0 && (staged_name_.empty() || !options.cluster_enabled)) {
     identity::NodeView self{.self = options.self, .staged = staged_name_};
     self.self.id = options.node.core.id;
@@ -275,7 +275,7 @@ Status Engine::OpenEmpty(EngineOptions* options, const datadir::Damage* damage) 
   return Load(*options);
 }
 
-// The newest state may be a snapshot that was about to be installed.
+// Sets remnant_ to the newest intact checkpoint. That may be a snapshot that was about to be installed.
 void Engine::FindRemnant(const datadir::StateOptions& options) {
   const auto read = [&options](const std::string& name) -> Result<Remnant> {
     KIWI_ASSIGN_OR_RETURN(const auto store, datadir::StateStore::Open(options, name));
@@ -542,7 +542,7 @@ Status Engine::SetIdentity(const datadir::Identity& identity) {
   return StoreIdentity();
 }
 
-// Without a disk, only a pending ticket must outlive the process.
+// Writes the identity file. With the log engine `memory`, it is removed instead, unless a ticket is pending.
 Status Engine::StoreIdentity() {
   MutexLock lock(label_mu_);
   const datadir::Identity now = identity();
@@ -603,7 +603,7 @@ Result<std::string> Engine::RefreshStaged() {
   return name;
 }
 
-// Threads that end with their owners may use the keyspace until the engine is destroyed.
+// Only marks the keyspace for ~Engine to leak, because other threads may use it until the engine is destroyed.
 void Engine::LeaveMemory() { g_left_keyspace = keyspace_.get(); }
 
 Status Engine::OpenLog(const EngineOptions& options) {
@@ -722,7 +722,7 @@ Status Engine::OpenState(const EngineOptions& options) {
     return {};
   const Result<std::string> found = staged_.Name(feature_level_);
   KIWI_RETURN_IF_ERROR(found.status());
-  // A node that could not carry out its ticket may have staged a file for the next attempt.
+  // Check the staged file's name: if this ticket failed before, the node may have staged another file since.
   if (!identity_.keeps_log() && *found != identity_.ticket.value().staged)
     return {StatusCode::kCorruption, staged_.path() + " is not the file that the ticket names"};
   return staged_.CopyTo(store_->files()).WithContext(staged_.path());
@@ -735,7 +735,7 @@ Status Engine::Load(const EngineOptions& options) {
   keyspace::KeyspaceOptions keyspace = begins_empty && first_membership_.members.size() > 1
                                            ? keyspace::KeyspaceOptions{.settled = false}
                                            : options.keyspace;
-  // A checkpoint replaces the seed by its own.
+  // If there is a checkpoint, loading it replaces this seed with the stored one.
   keyspace.hash_seed = begins_empty ? identity_.ticket.value().hash_seed : EntropySeed();
   keyspace_ = std::make_unique<keyspace::Keyspace>(keyspace);
   checkpointer_ = std::make_unique<keyspace::Checkpointer>(keyspace_.get(), &store_->files());
@@ -828,15 +828,15 @@ Status Engine::BeginGeneration() {
                                            .index = log_->LastIndex() + 1,
                                            .data = EncodeFirstEntry(ticket)}};
   raft::Membership membership = ticket.membership;
-  // No snapshot older than the membership's index is sent, so every possible leader has this entry.
+  // Snapshots older than the membership's index are never sent, so every node that can become leader has this entry.
   identity_.first_commit = membership.index = first.front().index;
   // A sole voter records a vote for itself, so it need not wait out a former leader's lease.
   const raft::HardState hard_state{
       .term = first.front().term,
       .vote = membership.voters.size() == 1 ? membership.voters.front() : raft::kNoNode,
       .commit = membership.index};
-  // If it kept its proof, this node would void a record that the lost members may have
-  // acknowledged.
+  // Drop an apply mark that proves a record was never applied here. With it, this node would void a record that the
+  // lost members may have acknowledged to a client.
   if (log_on_disk() && ReadApplyMark(dir_, label_.incarnation).mark.proof)
     KIWI_RETURN_IF_ERROR(RemoveApplyMark(dir_));
   KIWI_RETURN_IF_ERROR(

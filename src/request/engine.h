@@ -103,7 +103,7 @@ class Engine {
   identity::NodeView Describe(const raft::Member& self) const KIWI_EXCLUDES(identity_mu_);
   datadir::Identity identity() const KIWI_EXCLUDES(identity_mu_);
 
-  // The following four methods wait for the disk, and their calls must not overlap.
+  // SetIdentity, staged, StageOwn and RefreshStaged wait for the disk, and their calls must not overlap.
 
   // The new identity takes effect even if it cannot be stored.
   Status SetIdentity(const datadir::Identity& identity) KIWI_EXCLUDES(identity_mu_);
@@ -116,14 +116,14 @@ class Engine {
 
   // Returns kNoSpace if the next start would lack the space to carry out a ticket. May block.
   Status CheckRoom() const;
-  // Returns the records that survived damage: those of the surviving checkpoint, with the newest
-  // users.
+  // Returns the keyspace records that survived disk damage: those of the surviving checkpoint, updated with the newest
+  // known ACL users.
   const keyspace::Records& spared_records() const { return spared_.records; }
   // See identity::ReadUsers. May block.
   Result<std::string> ReadUsers();
   storage::Keyring& keys() { return *keys_; }
   std::shared_ptr<const storage::Keyring> shared_keys() const { return keys_; }
-  // Returns DataLabel::keys. Never waits for the disk.
+  // Returns the ids of the master keys that the stored data need (DataLabel::keys). Never waits for the disk.
   std::vector<storage::KeyId> needed_keys() const KIWI_EXCLUDES(needed_keys_mu_);
   // Stores DataLabel::keys durably. Calls must not overlap.
   Status SetNeededKeys(std::vector<storage::KeyId> keys) KIWI_EXCLUDES(label_mu_, needed_keys_mu_);
@@ -135,7 +135,7 @@ class Engine {
   void StartWatch(std::vector<std::string> restart_args);
   // Saves the bytes of a voided record for a bug report, unless the data are encrypted. Blocks.
   void KeepVoided(std::string_view record) const;
-  // See Scrubber::Start and Scrubber::Stop. Stop it before the applier's collaborators go away.
+  // See Scrubber::Start and Scrubber::Stop. Stop the scrubber before the applier's collaborators are destroyed.
   Status StartScrubber(std::function<void()> restart);
   void StopScrubber();
   // Returns true if the node has detected a loss of data or has recovered from one. The caller must
@@ -151,8 +151,8 @@ class Engine {
   void AddStats(metrics::Report& out);
 
  private:
-  // The files that a kCorruption in OpenData refers to. kNone means that the disk returned what was
-  // written, so other nodes would fail in the same way.
+  // The files that a kCorruption from OpenData is blamed on. kNone means that the disk returned what was written, so
+  // a repair from other nodes would not help: they would fail in the same way.
   enum class Suspect : uint8_t { kLog, kState, kNone };
 
   Engine(const EngineOptions& options, Clock* clock);
@@ -174,7 +174,7 @@ class Engine {
   Status AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_id);
   Status BeginGeneration();
 
-  // Stores the run mark if the start could not, and makes a failed log writable again.
+  // Writes shutdown_marker_ if that failed at startup, and makes a failed log writable again.
   Status ResumeLog();
   Status FlushRunMark() KIWI_EXCLUDES(label_mu_);
   Status MarkRun(const EngineOptions& options);
@@ -183,7 +183,7 @@ class Engine {
   // Checks that all directories in use still exist. Any thread that may block can call this.
   Status CheckFolders() const;
 
-  // Counts the keys of all databases without waiting. A locked stripe counts as it did last time.
+  // Counts the keys of all databases without waiting. For a locked stripe, it reuses the previous count.
   uint64_t CountKeys();
   void AddKeyspaceStats(metrics::Report& out);
   void AddPersistenceStats(metrics::Report& out);

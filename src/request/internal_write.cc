@@ -50,7 +50,7 @@ WriteResult AwaitResult(raft::Node& node, FunctionRef<void(InternalWrite::Done)>
       if (!outcome->result) outcome->done.WaitFor(outcome->mu, std::chrono::milliseconds(1));
       if (outcome->result) return *std::move(outcome->result);
     }
-    // Apply here, because this may be the only worker.
+    // Apply committed entries while waiting, because this may be the only worker thread.
     node.ApplyCommitted(MayBlock::kYes);
   }
 }

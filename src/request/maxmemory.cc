@@ -345,8 +345,8 @@ MemoryLimiter::Growth MemoryLimiter::Estimate(const Batch& batch, const Request&
           .depends_on_keys = depends_on_keys};
 }
 
-// The keyspace does not show what earlier commands of the transaction will do. So a command that
-// copies values may copy all that they add, and the largest value that they copy or move.
+// Estimates the growth of a transaction. The keyspace does not show the effects of its earlier commands, so a command
+// that copies values is assumed to copy all that those add, plus the largest value that they copy or move.
 MemoryLimiter::Growth MemoryLimiter::EstimateQueue(const QueuedCommands& queue,
                                                    bool read_keys) const {
   const bool moves = read_keys && std::ranges::any_of(queue.commands(), MovesValues);
@@ -375,7 +375,7 @@ MemoryLimiter::Growth MemoryLimiter::EstimateQueue(const QueuedCommands& queue,
       uint64_t& counted = growth_of_key[{queued.db, args[1]}];
       bytes = now - std::min(now, counted);
       counted += bytes;
-      // A copy that was estimated from the old value misses at most the growth, or the new bytes.
+      // A later copy of this key is estimated from its old value, so add the larger of the growth and the new bytes.
       new_bytes = std::max(bytes, commands::GrowthOfArgs(args));
     }
     added = AddGrowth(added, new_bytes);
@@ -412,7 +412,7 @@ bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth, bool paid) {
   Pass::Reservation& reservation = batch.pass.reservation;
   const uint64_t bytes = RequiredBytes(growth);
   if (const uint64_t overshoot = growth.bytes_max - bytes; overshoot != 0) {
-    // A large write needs only half of the allowance, or small writes could starve it.
+    // Check a large write against at most half of the allowance, so that a stream of small writes cannot starve it.
     const uint64_t allowance = GrowthBytesMax();
     if (overshoot_bytes_.fetch_add(overshoot) + std::min(overshoot, allowance / 2) > allowance) {
       overshoot_bytes_ -= overshoot;
@@ -482,7 +482,7 @@ void MemoryLimiter::Release(Batch& batch) {
   const Pass::Reservation reservation = std::exchange(batch.pass.reservation, {});
   if (reservation.taken != 0) budget_.Return(reservation.taken);
   if (reservation.overshoot != 0) overshoot_bytes_ -= reservation.overshoot;
-  // Growth that was not reserved has not reduced the budget's spare memory.
+  // A script has added memory without a reservation, so the budget's estimate of free memory is stale.
   if (reservation.incomplete) budget_.Measure(limit_bytes());
 }
 

@@ -92,7 +92,7 @@ void ReplyFromReceipt(Context& ctx, const keyspace::Object& object, const Logged
   ctx.reply.buffer().append(rest);
 }
 
-// Nothing is deferred, so that every node builds the whole reply.
+// Runs a call inside ONCE. No part of its reply is deferred, because every node needs the whole reply for the receipt.
 void CallNested(Context& ctx, const InnerCall& call, protocol::ReplyWriter& reply) {
   CallHandler(ctx.keyspace, call.command,
               {.args = call.args,
@@ -125,10 +125,10 @@ void RunOnce(Context& ctx) {
   const std::optional<InnerCall> inner = FindLoggedInner(ctx.args);
   if (!inner) return ctx.reply.Error(kSyntaxError);
 
-  // A client loads a missing script and tries again, so that error must not be kept.
+  // Store no receipt for NOSCRIPT, because the client will load the script and retry with the same receipt key.
   const bool runs = inner->args[0] != kLoggedScript ||
                     !NamesMissingScript(inner->args[1], ctx.keyspace.scripts());
-  // Only the client's own node has a writer for the client's protocol version.
+  // Use the logged protocol version, not that of ctx.reply, so that all nodes store the same reply.
   std::string& replies = ctx.reply.buffer();
   const size_t begin = replies.size();
   protocol::ReplyWriter reply(&replies, logged.resp_version);

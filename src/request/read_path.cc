@@ -44,8 +44,8 @@ Step ReadPath::Execute(Batch& batch, Request& request) {
   const bool fast = !scans && IsFast(command, call.args);
 
   if (batch.has_pending_writes()) {
-    // The request must see the writes, but only a short one may delay the applier. Its value may
-    // grow until then, so commands that combine several values are left out.
+    // The request must see the pending writes, so the applier would run it, which is allowed only for short requests.
+    // Values may grow until then, so commands that read several keys do not count as short.
     const bool reads_one_key = command.Is(commands::kReadOnly) &&
                                !command.Is(commands::kBlocking) &&
                                (command.spec->keys.last == 1 || call.args.size() == 2) &&
@@ -117,7 +117,7 @@ std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
     return std::nullopt;
   }
   if (batch.pass.read_grant < ReadGrant::kQuorum && !node_->ReadAllowed()) return std::nullopt;
-  // The write's guard checks the user.
+  // If users have changed since admission, log the write, so that its guard checks the user.
   if (!batch.session().login.is_current()) return std::nullopt;
   if (CurrentLoop() != nullptr && !IsShort(batch, request)) return batch.MoveToWorker();
 
@@ -132,7 +132,7 @@ std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
     ReplyWriter reply(&replies, request.resp_version);
     const bool answered = commands::AnswerNoOp(
         *keyspace_, call.command, {.args = call.args, .db = call.db, .access = Now(&due)}, reply);
-    // Deleting an expired key is a change.
+    // If the write met an expired key, it must be logged after all, because it deletes that key.
     if (!answered || !due.expired().empty()) {
       replies.resize(begin);
       return std::nullopt;
@@ -143,7 +143,7 @@ std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
   return Step::kDone;
 }
 
-// Scripts are not checked, because they may take long in the applier anyway.
+// Returns true if the write may create a large value. Ignores scripts, which may take long in the applier anyway.
 bool ReadPath::MayEnlarge(const Command& command, Args args, int db) const {
   if (!command.Is(commands::kWrite) || command.Is(commands::kScript)) return false;
   if (command.Is(commands::kAllStripes | commands::kLogged) ||
@@ -234,15 +234,15 @@ void ReadPath::Attempt(SessionState& session, const Call& call, AccessContext ac
                .deferred = deferred,
                .script = script},
               reply);
-  // Changing an ACL user closes its subscribers, but misses one that was admitted and is not yet
-  // registered.
+  // Changing an ACL user closes its subscribers, but misses a client that was admitted and had not subscribed yet. So
+  // check the permission again after subscribing.
   if (call.command.Is(commands::Special::kSubscribe) && session.subscriptions().any() &&
       !session.login.unrestricted() &&
       (!session.login.Refresh() ||
        session.user().permissions.Check(call.command, call.args, call.db))) {
     session.pushes.get()->End();
   }
-  // The recorder tracks a script when the script reads.
+  // Scripts are left out, because CommandRecorder tracks the keys of each read that a script makes.
   if (call.tracked && call.command.Is(commands::kReadOnly) && !call.command.Is(commands::kScript)) {
     session.tracking().NoteRead(call.command, call.args);
   }
@@ -290,7 +290,7 @@ bool ReadPath::MayExpire(const Batch& batch, const Request& request,
 Step ReadPath::ExpireFirst(Batch& batch, Request& request, const keyspace::DueKeys& due) {
   request.expiry_proposed = true;
   if (dispatcher_->paused()) {
-    // The keys stay, but an entry with the current time hides them.
+    // CLIENT PAUSE forbids deleting the keys. Log an entry that only advances the clock, which hides them.
     expired_left_.store(true, std::memory_order_relaxed);
     return batch.AwaitBarrier();
   }
@@ -358,7 +358,7 @@ std::string KeyspaceAccess::Write(int db, std::span<const std::string_view> args
 }
 
 Status KeyspaceAccess::CatchUp() {
-  // A transaction cannot wait. It was admitted as a read or a write, which has ordered it already.
+  // Inside a transaction the thread cannot wait, and need not: EXEC was already admitted as a read or a write.
   if (ThreadMayBlock() == MayBlock::kNo) return {};
   if (node_.ReadAllowed() || ReadBarrier().Pass(node_)) return {};
   return {StatusCode::kBusy,

@@ -66,7 +66,7 @@ Step ScriptRunner::Execute(Batch& batch, Request& request) {
 
   if (batch.has_pending_writes()) return Step::kEndPass;
   if (const std::optional<Step> step = admission_->AdmitRead(batch, request)) return *step;
-  // A cache evicts only when the script turns out to write.
+  // With eviction on, do not fail here: keys are evicted later, if the script turns out to write.
   request.out_of_memory = may_write && !memory_->evictor().enabled() && memory_->Exceeded();
   if (const std::optional<Step> step = AdmitFlags(batch, request, target)) return *step;
   if (const std::optional<Step> step = AttemptAsRead(batch, request, target)) return *step;

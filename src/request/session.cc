@@ -80,7 +80,7 @@ void Session::OnDrained(net::Connection&) {
   over_soft_since_ms_ = 0;
   if (in_flight_ || moving_) return;
   Pump(SystemClock().MonotonicNs());
-  home_->loop().Wake();  // This iteration has already drained the channel.
+  home_->loop().Wake();  // This iteration has already drained the channel, so ask for another.
 }
 
 void Session::OnEndOfInput(net::Connection&) {
@@ -127,7 +127,7 @@ void Session::DeleteIfDone() {
   if (batch_.outcome.deferred.pending()) path_.dispatcher.OnBatchBack();
   // Audit a revocation that closed the connection before any request noticed it.
   if (services_.audit->enabled()) (void)state_.login.Refresh();
-  // If the client had its turn in a blocked queue, pass the turn on.
+  // If the client had been woken from a blocking command, wake the next client in its queue instead.
   path_.blocked.CommandDone(batch_, BlockedClients::Outcome::kFailed);
   const std::unique_ptr<Session> owned(this);
 }
@@ -430,7 +430,7 @@ void Session::SendPushes(int64_t now_ms) {
   if (queue == nullptr) [[likely]]
     return;
   const bool resp3 = record_->resp_version.load(std::memory_order_relaxed) == 3;
-  // A waiting batch owns the subscriptions, so the alert stays set until that batch ends.
+  // An alert means that subscriptions were revoked. A batch in flight owns them, so the alert waits until it ends.
   if (!in_flight_ && !record_->Has(connection::ClientRecord::kCloseSoon) && queue->TakeAlert()) {
     std::string notices;
     protocol::ReplyWriter writer(&notices, resp3 ? 3 : 2);
@@ -564,7 +564,7 @@ void Session::EndUnread(int64_t now_ns) {
   if (connection_ != nullptr) connection_->SetReadHint(0);
 }
 
-// Returns true if the client has filled its input buffer and has read nothing for kStuckMs. It and
+// Returns true if the client has filled its input buffer and has read no replies for kStuckMs. Client and server would
 // the server would wait for each other forever, or other clients would wait for its memory. A
 // client that has sent all its requests may read as slowly as it likes.
 bool Session::IsStuck(int64_t now_ms) {
@@ -665,8 +665,8 @@ void Session::UpdateRecord() {
   record_->reply_buffer_peak.store(reply_peak_, std::memory_order_relaxed);
 }
 
-// Do not call this right after Write(). The loop has not flushed yet, so the value would be too
-// high.
+// Publishes the unsent bytes for CLIENT LIST. Do not call this right after Write(): the loop has not flushed yet, so
+// the value would be too high.
 void Session::UpdateUnsent() {
   record_->unsent_bytes.store(UnsentBytes(), std::memory_order_relaxed);
 }

@@ -42,7 +42,7 @@ void Login::Confirm() {
   SetUser(user_, user_as_of_);
 }
 
-// Only a transaction can try again before the delay is served. Its further guesses all fail.
+// Only AUTHs inside one transaction can arrive while a delay is pending. They all fail, even with the right password.
 bool Login::Throttle(bool right) {
   const bool accepted = right && !delayed();
   const int64_t now_ms = SystemClock().MonotonicNs() / 1'000'000;
@@ -89,7 +89,7 @@ bool Login::Refresh() {
   return true;
 }
 
-// `current` is the user that now has the name under which the session logged in.
+// Returns true if the login is still valid for `current`, the user that now has the session's user name.
 bool Login::IsAcceptedBy(const acl::AclUser& current) const {
   if (!provisional_) return current.life == user_->life;
   if (method_ == acl::LoginMethod::kCertificate) return current.rules.on;
@@ -172,7 +172,7 @@ commands::ReadConsistency SessionState::consistency() const {
 }
 
 size_t SessionState::TakeBackElidedWatch() {
-  // A refusal that closes the connection is repeated too, and only then answered.
+  // Also undo CloseAfterReply: the refused request runs again in the next pass, and closes the connection then.
   multi.open = multi.refused = close_after_reply_ = false;
   multi.queue.Clear();
   return std::exchange(multi.elided_watch, std::nullopt).value_or(0);

@@ -77,7 +77,7 @@ class Login {
   bool is_current() const { return user_as_of_ == services_.users->version(); }
   // Returns true while the login rests on users that may be stale.
   bool provisional() const { return provisional_; }
-  // Returns the user's table for ClientSettings::DefaultPriority.
+  // Returns the index of the user's priority table, to be passed to ClientSettings::DefaultPriority.
   size_t priority_table() const { return priority_table_; }
   // Returns who is responsible for the current command. The views last until the user changes.
   acl::AuditClient Audited() const;
@@ -85,14 +85,14 @@ class Login {
   // Looks the user up again if users have changed. Returns false if the user was deleted, or no
   // longer accepts a provisional login.
   bool Refresh();
-  // Call this when the user is known to be at least as new as the login.
+  // Ends the provisional state. Call this once the node has all changes of users acknowledged before the login.
   void Confirm();
 
   // `user` has accepted the password. After an AUTH inside EXEC, Audited names the previous user
   // until EndExec.
   void ByPassword(acl::AclUserRef user, std::string_view password, bool in_exec);
   void EndExec() { exec_user_.reset(); }
-  // `user` is enabled, and the client's certificate names it.
+  // Logs in as `user`, who must be enabled and named by the client's certificate.
   void ByCertificate(acl::AclUserRef user);
   void Reset();  // Returns to the default user.
 
@@ -176,7 +176,7 @@ class SessionState final : public commands::SessionView {
   bool listens() const { return subscriptions_.any() || replica_.follows(); }
   // Returns true if the client receives the stream of MONITOR or SYNC.
   bool follows() const { return subscriptions_.monitors() || replica_.follows(); }
-  // Forgets the elided WATCH, which must exist, and the MULTI after it. Returns its request.
+  // Forgets the elided WATCH (batch.h), which must exist, and the MULTI after it. Returns the WATCH's request index.
   size_t TakeBackElidedWatch();
   // Marks the client as blocked while one of its commands waits.
   void SetBlocked(bool on);

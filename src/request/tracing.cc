@@ -18,7 +18,7 @@ namespace {
 
 constexpr int kPassesWithSpansMax = 8;
 
-// The name of an unknown command may be anything, even a password.
+// Returns the span's operation name. Unknown commands are hidden, because the name may be anything, even a password.
 std::string OperationOf(const Request& request) {
   if (request.command == nullptr) return "UNKNOWN";
   std::string name(request.command->full_name);
@@ -29,7 +29,7 @@ std::string OperationOf(const Request& request) {
   return name;
 }
 
-// CLIENT TRACE ends its batch, and belongs to the next trace rather than to this one.
+// Counts the requests, except a final CLIENT TRACE, which belongs to the next trace rather than to this one.
 size_t CountOperations(const Requests& requests) {
   const commands::Command* const last = requests[requests.size() - 1].command;
   return requests.size() - (last != nullptr && last->full_name == "client|trace" ? 1 : 0);
@@ -80,7 +80,7 @@ struct BatchTracer::OpenSpan {
   }
 };
 
-// The count starts at the client's id, or the first batch of every connection would be timed.
+// batches_ starts at the client's id, because starting at 0 would time the first batch of every connection.
 BatchTracer::BatchTracer(Batch* batch, StageStats* stages)
     : batch_(*batch), stages_(*stages), batches_(static_cast<uint8_t>(batch->session().id())) {}
 

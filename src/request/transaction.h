@@ -112,7 +112,7 @@ struct Transaction {
   QueuedCommands queue;
   std::unordered_set<Watch, Watch::Hash> watches;
   size_t watch_bytes = 0;
-  // The first WATCH of the current pass that was elided, and so has added no watches (batch.h).
+  // The request index of the current pass's first elided WATCH, which has added no watches (batch.h).
   std::optional<size_t> elided_watch;
 
   // Adds a watch unless the key is watched already. Replacing the earlier watch would lose the

@@ -23,7 +23,7 @@ using protocol::ReplyWriter;
 
 namespace {
 
-// Must agree with Applier::ReplayTransaction on the other nodes, which see only the writes.
+// Returns true if the writes fit the apply budget. Must agree with Applier::RunTransaction, which sees only the writes.
 bool FitsBudget(const QueuedCommands& queue, keyspace::Keyspace& keyspace,
                 const AccessContext& access) {
   commands::TransactionEstimate estimate(keyspace, access);
@@ -79,7 +79,7 @@ Step TransactionRunner::Enqueue(Batch& batch, Request& request) {
     if (const auto step = admission_->AdmitSize(batch, request, session.multi.bytes()))
       return *step;
     const commands::Args args = batch.ArgsOf(request);
-    // Shards share their settings, and no transaction spans shards.
+    // With shards, settings cannot change inside a transaction, because that change would have to reach all shards.
     const bool may_set = request.command->Is(commands::kAdmin) && !keyspace_->slots().sharded();
     session.multi.queue.Add(
         request.command, args,
@@ -99,7 +99,7 @@ Step TransactionRunner::ExecuteWatch(Batch& batch, Request& request) {
   }
 
   const raft::LogIndex index = node_->applied_index();
-  // While the rest of its entry is being applied, the client's own write would count as a change.
+  // Wait until the entry with the client's last write is fully applied, or WATCH would take that write for a change.
   if (index < session.last_write() && !batch.pass.reads_refused) return Step::kAwaitRead;
   keyspace::DueKeys due = reads_->NewDueKeys();
   std::vector<Watch> watches;

@@ -270,7 +270,7 @@ void Upload::ReleaseMemory(uint64_t bytes) {
   budget_.Return(bytes);
 }
 
-// At least the first page stays, because the command logs show how an argument begins.
+// Returns the input's uploaded pages to the system. The first page stays, because the command logs show its start.
 void Upload::GiveBackInput() {
   if (args_.keeps_input) return;
   const auto begin = reinterpret_cast<uintptr_t>(args_.arguments[argument_].bytes.data());
