@@ -31,7 +31,7 @@ namespace kiwi::acl {
 // full disk never delays the caller. The lines wait in memory, and those that do not fit are
 // counted.
 
-// Who can cause a line. A flood of one class cannot displace the classes before it.
+// Classifies lines by who can cause them. A flood of one class cannot displace the classes listed before it.
 enum class AuditClass : uint8_t {
   kAction,    // A permitted command. May use the whole queue.
   kAccess,    // A user's login or denial. May use half of the queue.
@@ -258,7 +258,7 @@ constexpr NamingArgs kNamingArgs[] = {
     {"shard|drain", 2},       {"shard|remove", 2},
 };
 
-// Returns printable ASCII from which the bytes can be recovered, unless it ends with "\...".
+// Escapes `bytes` as printable ASCII. A long text is truncated, and then ends with "\...".
 std::string AuditText(std::string_view bytes) {
   std::string text;
   for (const char c : bytes.substr(0, kAuditNameBytesMax)) {
@@ -271,7 +271,7 @@ std::string AuditText(std::string_view bytes) {
   return bytes.size() > kAuditNameBytesMax ? text + "\\..." : text;
 }
 
-// Takes every `step`th name.
+// Adds names[first] and every `step`th name after it to `call`.
 void AddAuditNames(const auto& names, size_t first, size_t step, AuditCall* call) {
   size_t bytes = 0;
   for (size_t i = first; i < names.size(); i += step) {
@@ -333,7 +333,7 @@ AuditStats AuditLog::stats() const { return enabled() ? file_->stats() : AuditSt
 
 Status AuditLog::Open() {
   if (options_.file.empty()) return {};
-  // A writer that is stuck in disk I/O may outlive the node's clock.
+  // Use the system clock, because a writer that is stuck in disk I/O may outlive clock_.
   auto describe_loss = [node = options_.node_id](std::string_view reason, uint64_t count) {
     AuditLine line = BeginAuditLine(SystemClock(), node, "lost");
     line["reason"] = reason;
@@ -359,7 +359,7 @@ std::optional<AuditCall> AuditLog::Describe(const commands::Command& command, co
   const std::optional<commands::InnerCall> once = commands::FindInnerCall(command, args);
   const commands::InnerCall inner = once.value_or(commands::InnerCall{command, args});
   const bool script = inner.command.Is(commands::kScript);
-  // A client can choose the reply of a script, and that of ONCE through its receipt.
+  // Omit the error code of a script or a ONCE, because a client can choose it and so could forge a denial.
   if (result == AuditResult::kError && (script || once)) error = {};
   if (denied) error = "NOPERM";
   const bool anonymous = error.starts_with("NOAUTH ");
@@ -377,7 +377,7 @@ std::optional<AuditCall> AuditLog::Describe(const commands::Command& command, co
   call.error = AuditText(error.substr(0, error.find(' ')));
   call.denied = denied.kind;
   if (once) call.context = "once";
-  // In a malformed call, a password may stand in the place of a name.
+  // Name the arguments only if the call was valid, because otherwise a password may stand in the place of a name.
   if (result == AuditResult::kOk || result == AuditResult::kUnknown)
     AddNamingArgs(inner.command, inner.args, &call);
   if (!options_.keys || anonymous) return call;
@@ -416,7 +416,7 @@ void AuditLog::AddLogin(const AuditClient& client, bool accepted, LoginMethod me
   AddAuditClient(client, line);
   if (method == LoginMethod::kCertificate) line["method"] = "certificate";
   line["result"] = accepted ? "ok" : "denied";
-  // The Sentinel port may have no password.
+  // A login on the Sentinel port counts as a stranger's, because that port may have no password.
   const bool stranger = !accepted || client.sentinel_port;
   file_->Add(EndAuditLine(line), stranger ? AuditClass::kStranger : AuditClass::kAccess);
 }

@@ -101,10 +101,10 @@ class AuditLog {
   // password.
   void AddLogin(const AuditClient& client, bool accepted,
                 LoginMethod method = LoginMethod::kPassword);
-  // Records the users that ACL LOAD has added, changed or deleted. Its arguments do not name them.
+  // Records the users that ACL LOAD has added, changed or deleted, because that command's arguments do not name them.
   void AddUsersLoaded(const AuditClient& client, const std::vector<std::string>& users);
   void AddRevocation(const AuditClient& client);
-  // Records that this leader has admitted a disk as a member.
+  // Records that this leader has admitted the node at `address` to the cluster as `member`.
   void AddAdmission(uint64_t member, std::string_view address);
   // Records a request that reads, replaces or bars this node's data, authorized by the raft secret.
   void AddRecovery(std::string_view request);

@@ -92,7 +92,7 @@ bool ChangeUsers(Context& ctx, const std::vector<std::string>& write) {
   return !reply.starts_with('-');
 }
 
-// Every node compares each new rule with all of the user's rules, so the work is quadratic.
+// Returns true if applying the rules would take too long: every node compares each new rule with all existing ones.
 bool AreTooManyRules(const std::vector<std::string>& rules, const acl::AclUserRules& user) {
   constexpr uint64_t kComparedBytesMax = 10'000'000'000;
   uint64_t words = 0;

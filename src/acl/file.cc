@@ -219,7 +219,7 @@ Result<AclUserTable> ReadConfiguredUsers(const config::Config& config) {
       return refuse("user",
                     "Duplicate user found. A user can only be defined once in config files");
   }
-  // With an aclfile, Redis would ignore requirepass, and so admit everybody.
+  // Apply requirepass even with an aclfile. Redis would ignore it, and so admit everybody.
   if (!options.password.empty())
     users->try_emplace(std::string(kDefaultUser), DefaultUserOf(options));
   return users;

@@ -63,18 +63,18 @@ class ConfiguredUsers {
   const AclUserTable& table() const { return table_; }
   void SetOptions(const UserOptions& options);
 
-  // Makes clients log in by the configured default user, if there is one, while the cluster's is open.
+  // Makes logins use the configured default user, if there is one, while the cluster's default user needs no password.
   void HoldDefault();
   // Returns true, and remembers it, if the configuration sets a password and the cluster has none.
   bool DetectLocalPassword();
-  // Releases the default user once such a cluster has a password. Call it periodically.
+  // Undoes HoldDefault if DetectLocalPassword returned true and the cluster now has a password. Call it periodically.
   void ReleaseIfReplicated();
 
   // Logs the users that differ. The caller must hold a stripe, unless no client is served yet.
   void ReportDifferences(const keyspace::Records& records) KIWI_EXCLUDES(mu_);
   // Returns the reported users that still differ. Later changes by ACL SETUSER do not add to them.
   std::vector<std::string> Unapplied() KIWI_EXCLUDES(mu_);
-  // Notes that the users were loaded from this node's files, or saved to them. That does not apply requirepass.
+  // Clears Unapplied() after ACL LOAD or ACL SAVE. The default user stays in it if requirepass is still not in force.
   void NoteFilesInForce() KIWI_EXCLUDES(mu_);
 
   // For ACL LOAD and ACL SAVE. Error messages are meant for the client.

@@ -28,7 +28,7 @@ uint8_t AccessFor(uint16_t key_flags) {
 
 // Returns true if the command needs the permission for the selected database.
 bool UsesSelectedDatabase(const commands::Command& command) {
-  // The table's own row has the categories that clients see.
+  // Look the row up in the global table, because that one has the categories that clients see.
   const commands::CommandSpec& spec = *commands::CommandTable::Get().ById(command.id).spec;
   const bool has_keys = spec.keys.first != 0 || spec.find_keys != nullptr;
   if (has_keys) return (spec.key_flags & commands::kKeyNotKey) == 0;

@@ -221,8 +221,8 @@ void AclUsers::OnRecordsReplaced() {
   {
     MutexLock lock(mu_);
     const Map old = users_;
-    // A snapshot does not tell which users were deleted and created again, so any of them may be
-    // new.
+    // A snapshot does not tell which users were deleted and created again. So if the deletion count has changed,
+    // treat all users but the default one as new.
     const keyspace::Records::Text text = records_->Find(kDeletedUsersRecord);
     const std::string deletions = text == nullptr ? std::string() : *text;
     if (std::exchange(deletions_, deletions) != deletions) {
@@ -254,7 +254,7 @@ AclUsers::Map AclUsers::Load(const keyspace::Records& records) {
   return users;
 }
 
-// Only the default user can lack a record, and is open then.
+// `text` is the user's record. Only the default user can lack one, and then needs no password.
 AclUserRef AclUsers::Make(std::string_view name, const std::string* text) {
   const auto it = users_.find(name);
   return std::make_shared<AclUser>(name, it == users_.end() ? next_life_++ : it->second->life,
@@ -338,7 +338,7 @@ void DeleteUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
 void ReplaceUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
   AclUserTable users;
   if (!UserTableArgs(args, reply, &users)) return;
-  // The first leader is about to store the default user of its configuration.
+  // Wait for the first leader to store the default user of its configuration. StoreFile would store an open one.
   if (!UsersAreSettled(records) && !users.contains(kDefaultUser)) {
     return reply.Error("TRYAGAIN The new cluster has not stored its users yet");
   }

@@ -40,7 +40,7 @@ struct AclUser {
         permissions(rules) {}
 
   const std::string name;
-  // Differs for a user that was deleted and created again. Local to this process.
+  // Identifies the user across changes, and differs if the user is deleted and created again. Local to this process.
   const uint64_t life;
   const uint64_t digest;  // The UserDigest of the user's record.
   const AclUserRules rules;
@@ -91,7 +91,7 @@ class AclUsers final : public keyspace::RecordListener {
 
   // Returns true if the records let everybody in without a password.
   bool RecordsAreOpen() const KIWI_EXCLUDES(mu_);
-  // Until ReleaseDefault, the default user logs in by these rules while its record has no password.
+  // Until ReleaseDefault, `rules` decide the default user's logins whenever its replicated record has no password.
   // So a node whose configuration sets a password never admits clients without it.
   void HoldDefault(const AclUserRules& rules) KIWI_EXCLUDES(mu_);
   void ReleaseDefault() KIWI_EXCLUDES(mu_);

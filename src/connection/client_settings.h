@@ -76,7 +76,7 @@ class ClientSettings {
     return debug_access_ == DebugAccess::kYes || (debug_access_ == DebugAccess::kLocal && local);
   }
 
-  // The options must have no conflict.
+  // FindConflict(options) must have found no conflict.
   void SetDefaultPriorities(const PriorityOptions& options) KIWI_EXCLUDES(mu_);
   // Returns the `table` argument of DefaultPriority for this user.
   size_t PriorityTableOf(std::string_view user) const KIWI_EXCLUDES(mu_);
@@ -113,8 +113,8 @@ class ClientSettings {
   AtomicOutputLimit normal_output_;
   AtomicOutputLimit pubsub_output_;
   AtomicOutputLimit replica_output_;
-  // Each table is indexed by command id. The first is for users without a level, and one for each
-  // level follows.
+  // Default priorities by command id. Table 0 is for users that user-priorities does not list, and table 1 + level is
+  // for the users that it lists with that level.
   static constexpr size_t kPriorityTables = 1 + runtime::kPriorityCount;
   using PriorityTable = std::vector<std::atomic<runtime::Priority>>;
   std::array<PriorityTable, kPriorityTables> default_priorities_;

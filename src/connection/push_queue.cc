@@ -65,7 +65,7 @@ void PushQueue::Wake() {
   t_pending.clear();
 }
 
-// While the connection moves it has no loop, and SetLoop posts instead.
+// Posts the queue to the client's loop. A connection that is moving has no loop, so SetLoop posts it later.
 void PushQueue::Post() {
   notified_ = false;
   if (loop_ == nullptr || closed_) return;

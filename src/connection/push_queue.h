@@ -87,7 +87,7 @@ class PushQueue final : public std::enable_shared_from_this<PushQueue>, private 
   bool overflow_ KIWI_GUARDED_BY(mu_) = false;
   bool closed_ KIWI_GUARDED_BY(mu_) = false;
   bool replica_ KIWI_GUARDED_BY(mu_) = false;
-  bool notified_ KIWI_GUARDED_BY(mu_) = false;  // Some thread will wake the client's loop.
+  bool notified_ KIWI_GUARDED_BY(mu_) = false;  // A notification of the client's loop is pending.
   net::Loop* loop_ KIWI_GUARDED_BY(mu_) = nullptr;
   net::Loop* posted_to_ KIWI_GUARDED_BY(mu_) = nullptr;
   // Keeps the queue alive while it is posted.

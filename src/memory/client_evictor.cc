@@ -19,7 +19,7 @@ void ClientEvictor::SetLimit(int64_t limit) {
 }
 
 void ClientEvictor::PublishLimit() {
-  // A tiny limit must leave room for the operator who corrects it.
+  // Raise a tiny limit, so that an operator can still connect and correct it.
   constexpr uint64_t kLimitBytesMin = 256 << 10;
   const int64_t limit = limit_;
   const uint64_t bytes = limit >= 0 ? static_cast<uint64_t>(limit)

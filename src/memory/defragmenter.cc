@@ -54,7 +54,7 @@ void Defragmenter::Tick(int64_t period_ns) {
   if (percent_ != 0) task_.Schedule();
 }
 
-// Some waste lies between allocations that cannot move.
+// Ends a walk over the keyspace, and notes the waste that it could not free because some allocations cannot move.
 void Defragmenter::EndWalk() {
   const int64_t wasted = WastedBytes(ReadAllocator());
   MutexLock lock(mu_);

@@ -32,7 +32,7 @@ class Defragmenter {
   Defragmenter(request::Engine* engine, runtime::PriorityChannel* channel, Clock* clock);
 
   void SetOptions(const Options& options) KIWI_EXCLUDES(mu_);
-  // Lets a worker spend a share of the next `period_ns`, if enough memory is wasted. One thread calls it.
+  // If enough memory is wasted, lets a worker defragment for a share of the next `period_ns`. One thread calls it.
   void Tick(int64_t period_ns) KIWI_EXCLUDES(mu_);
 
   // Returns the current share of a core in percent.
@@ -52,7 +52,7 @@ class Defragmenter {
   Options options_ KIWI_GUARDED_BY(mu_);
   // The wasted bytes when the current walk began, or -1 between walks.
   int64_t walk_wasted_ KIWI_GUARDED_BY(mu_) = -1;
-  // The lowest waste in bytes since a walk that freed nothing, or 0. The next walk starts only when more is wasted.
+  // Wasted bytes that the last walk could not free, or 0. The next walk starts when the waste exceeds this by 1/8.
   int64_t unmovable_wasted_ KIWI_GUARDED_BY(mu_) = 0;
   keyspace::DefragCursor cursor_;  // Only the task uses it.
   std::atomic<int64_t> budget_ns_{0};

@@ -191,7 +191,7 @@ void Reclaimer::Propose(int db, const std::vector<std::string>& args, const Roun
 void Reclaimer::AddStats(metrics::Report& out) const {
   const metrics::Rows rows(out, metrics::kInfoStats);
   rows.Field("expired_stale_perc", stale_percent_.load());
-  // Rounds are limited by their size, where Redis's are limited by time.
+  // Counts the rounds that hit kRoundSize. Redis counts the cycles that hit its time limit.
   rows.Resettable("expired_time_cap_reached_count", full_rounds_.load());
   rows.Zeros({"expire_cycle_cpu_milliseconds"});
 }

@@ -39,7 +39,7 @@ class Reclaimer {
   using RoundRef = std::shared_ptr<Round>;
 
   void Run();
-  // Proposes the removal of expired keys and fields. Returns true if the round was too small for all of them.
+  // Proposes the removal of expired keys and fields. Returns true if it hit kRoundSize, so more may remain.
   bool Expire(const RoundRef& round);
   // Moves the names out of `expired`, into writes of bounded size for each database.
   void ProposeKeys(std::span<keyspace::Keyspace::ExpiredKey> expired, const RoundRef& round);

@@ -56,7 +56,7 @@ AllocatorStats ReadAllocator() {
 }
 
 void* MoveIfSparse(void* block, size_t size) {
-  // MALLOCX_TCACHE_NONE: the thread's cache would hand out the holes that were just made.
+  // MALLOCX_TCACHE_NONE: bypass the thread cache, which would reuse the freed blocks of the sparse slabs.
   constexpr int kNoThreadCache = 1 << 8;
   struct {
     size_t free_regions;

@@ -76,8 +76,8 @@ class InputBuffer {
   void Consume(size_t n) { begin_ += n; }
   // Received and unconsumed bytes: data() and everything that was read ahead.
   size_t size() const { return end_ - begin_ + ahead_bytes_; }
-  // Moves bytes that were read ahead into data(), until data() has `wanted` bytes, or at least
-  // twice as many as before if it had less than a request. Returns false if nothing was read ahead.
+  // Moves bytes that were read ahead into data(). If data() is short, it gets the whole next block. Otherwise it grows
+  // to `wanted` bytes or twice its size, whichever is more, if available. Returns false if nothing was read ahead.
   bool Pull(size_t wanted);
   // Returns a reference to the block that holds data(). Existing views into data() stay valid while
   // it lives, whatever the connection reads or consumes. Empty if there is no data yet.
@@ -91,7 +91,7 @@ class InputBuffer {
   void Clear();
 
   // --- for the connection ---
-  // Continues in slab[offset, limit), and copies data() to its start.
+  // Copies data() to slab[offset], and makes the rest of slab[offset, limit) the room for the next read.
   void MoveToSlab(const InputBlock& slab, size_t offset, size_t limit);
   // Call after the owner has seen the bytes. Frees an empty block. Remaining bytes in a slab, and
   // few bytes in a large block, move to a block of suitable size.
@@ -104,7 +104,7 @@ class InputBuffer {
   char* tail() const;
   size_t room() const;
   bool in(const InputBlock& block) const { return block_.SameAs(block); }
-  // Bytes that can be read after data() without growing, in a block of its own; 0 in a slab.
+  // Returns the free bytes after data() if the buffer has a block of its own, or 0 if it is in the loop's slab.
   size_t own_room() const;
 
  private:
@@ -162,7 +162,7 @@ class OutputQueue {
   // Writes as much as the socket accepts. After kBlocked the queue no longer uses the arena, until
   // everything is written. For kError, see errno. With `tls`, the bytes go through that session.
   FlushResult Flush(int fd, tls::Session* tls = nullptr);
-  // Keeps the output beyond this iteration, as if Flush had returned kBlocked.
+  // Copies the output out of the arena, so that it outlives this iteration, as if Flush had returned kBlocked.
   void Block();
   void Clear();
 

@@ -156,7 +156,7 @@ void Connection::PrepareRead() {
     input_.MoveToSlab(slab, loop_->slab_used, loop_->slab_used + held + chunk);
     return;
   }
-  // Use up the room from an earlier hint first, since growing on every read would copy.
+  // Use up the room that an earlier hint reserved, because growing on every read would copy the buffer each time.
   if (input_.own_room() >= (missing > 0 ? std::min(missing, chunk) : chunk)) return;
   const size_t wanted =
       missing > 0 ? std::clamp(missing, chunk, std::max(kFreeRoom, kRoomPerByteHeld * held))
@@ -304,7 +304,7 @@ void Connection::OnSocketError(int error) {
 
 void Connection::Close(Status reason) {
   if (state_ == State::kClosing) return;
-  // A moving connection is already in the list.
+  // A moving connection is already in `leaving`.
   if (state_ == State::kOpen) loop_->leaving.push_back(this);
   state_ = State::kClosing;
   close_reason_ = std::move(reason);
@@ -390,7 +390,7 @@ void Connection::SetKeepAlive(int seconds) {
   const int on = seconds > 0 ? 1 : 0;
   setsockopt(fd_, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
   if (on == 0) return;
-  // Probe after `seconds`, and then three times within the same period again.
+  // Send the first probe after `seconds` of silence, and give up after three probes within another `seconds`.
   const int interval = std::max(1, seconds / 3);
   const int probes = 3;
   setsockopt(fd_, IPPROTO_TCP, TCP_KEEPIDLE, &seconds, sizeof seconds);

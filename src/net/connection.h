@@ -6,7 +6,7 @@
 // inside its own callbacks: a connection is destroyed only at the end of an iteration, never during
 // a call.
 //
-// With TLS, the handler sees the same plain bytes, and no complete record stays inside the session.
+// With TLS, the handler sees only decrypted bytes, and each read delivers all complete records that have arrived.
 #pragma once
 
 #include <cstddef>
@@ -170,8 +170,8 @@ class Connection final : private LoopTask {
 // Returns null and closes the descriptor if the loop cannot poll it or is stopping. `tls` is the
 // descriptor's session after its handshake, if it has one.
 Connection* AdoptDescriptor(Loop& loop, int fd, std::shared_ptr<tls::Session> tls = nullptr);
-// Ends the output and discards waiting input. Closing with unread input would reset the connection,
-// and could take the last reply with it.
+// Shuts down the sending side and discards pending input. Closing with unread input would reset the connection,
+// and the peer could lose the last reply.
 void EndOutput(int fd);
 // Sends a final message, as far as the socket accepts it at once, and closes the descriptor. Any
 // thread.

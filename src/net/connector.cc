@@ -30,8 +30,8 @@ class Attempt {
     loop_.stop_hooks[this] = [this] { Fail(ConnectFailure::kAborted, "the loop stops"); };
     uv_timer_init(&loop_.uv, &timer_);
     timer_.data = this;
-    // Only the loop's stop can end the attempt before the task runs. The loop then refuses tasks before
-    // it closes the timer, so the task never sees a deleted attempt.
+    // Capturing `this` is safe. Before the posted task runs, only the loop's stop can end the attempt. A stopping loop
+    // refuses tasks before it closes the timer, so the task never sees a deleted attempt.
     resolver.Resolve(host, [this, loop = loop_.loop, port,
                             timeout_ms](const Result<HostAddresses>& found) {
       loop->PostFunction([this, found, port, timeout_ms] { OnResolved(found, port, timeout_ms); });

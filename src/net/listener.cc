@@ -324,7 +324,7 @@ void Listener::Impl::Accept(const Source& source) {
       return Pause(errno);
     } else if (errno == EAGAIN || errno == EWOULDBLOCK) {
       return;
-    }  // Otherwise only this client has given up, and more may be waiting.
+    }  // Other errors affect only one client, so keep accepting.
   }
 }
 

@@ -293,7 +293,7 @@ void Loop::Stop() {
 bool Loop::running() const { return impl_->running; }
 
 bool Loop::Post(LoopTask* task) {
-  const LoopHold hold(*this);  // Once the task has run, the pool could remove the loop.
+  const LoopHold hold(*this);  // Or the pool could remove the loop before this call ends.
   if (!impl_->tasks.Push(task)) return false;
   impl_->WakeFromOutside();
   return true;

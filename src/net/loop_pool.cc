@@ -16,12 +16,12 @@ namespace {
 
 struct Member {
   explicit Member(const LoopOptions& options) : loop(options) {}
-  // Read `promised` first: it is decremented only after the loop has counted the connection.
+  // Counts present and arriving connections. Reads `promised` first: it falls only after the loop's count has risen.
   size_t load() const {
     const size_t coming = promised.load();
     return coming + loop.connection_count();
   }
-  // Read the load first: a closing connection takes its hold before it is uncounted.
+  // Reads the load first: a closing connection takes its hold before it leaves the count, so one of the two is seen.
   bool needed() const { return load() > 0 || loop.holds() > 0; }
 
   Loop loop;

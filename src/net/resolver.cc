@@ -13,7 +13,7 @@
 namespace kiwi::net {
 namespace {
 
-// Other nodes supply names, so the number of remembered names and of threads needs a limit.
+// Host names come from other nodes, so the cache and the number of lookup threads need limits.
 constexpr size_t kCachedNamesMax = 4096;
 constexpr size_t kLookupsMax = 64;
 

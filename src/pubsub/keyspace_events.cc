@@ -144,7 +144,7 @@ void KeyspaceEvents::PublishFields(char event_class, std::string_view event, int
 }
 
 void KeyspaceEvents::Deliver(char event_class, std::string channel, std::string_view text) {
-  // Only the applier may look at the staged messages, and misses come from any thread.
+  // Deliver keymiss events directly, because they come from any thread and only the applier may use staged_.
   if (event_class == 'm' || staged_.empty()) {
     channels_.Deliver(SubscriptionKind::kChannel, channel, text);
   } else {

@@ -50,8 +50,8 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
     next_.OnEntryApplied();
   }
 
-  // Forces replicas into a full sync if slots have left or arrived, and notifies the next listener
-  // if some have left. The applier calls this after each change of the slot states.
+  // Forces replicas into a full sync if slots have left or arrived. If some have left, it tells `next` that the
+  // database has changed. The applier calls this after each change of the slot states.
   void OnSlotsChanged(const keyspace::SlotStates::Table& before);
 
   // Returns true if a subscriber may want keymiss events.

@@ -14,9 +14,9 @@ namespace kiwi::pubsub {
 
 namespace {
 
-// Returns true if `barrier` is still in transit. Each process numbers its barriers from a random
-// start, like TCP sequence numbers. So a barrier shortly ahead of a peer's last one comes from that
-// peer.
+// Returns true if `barrier` comes from the peer whose newest barrier is `last_barrier`, and has not arrived yet. Each
+// process numbers its barriers from a random start, like TCP sequence numbers, so a barrier slightly ahead of a
+// peer's newest one must be that peer's.
 bool IsInTransit(uint64_t barrier, uint64_t last_barrier) {
   constexpr uint64_t kWindow = uint64_t{1} << 32;
   return barrier != 0 && barrier - last_barrier - 1 < kWindow;
@@ -128,7 +128,7 @@ uint64_t Pubsub::Publish(SubscriptionKind kind, std::string_view channel,
   if (holdback_.empty()) {
     here = Deliver(kind, channel, message);
   } else {
-    // A message of this connection's last script may still be waiting.
+    // Queue the message, because one from this connection's last script may still be held back.
     here = channels_.Receivers(kind, channel);
     holdback_.PushDirect({kind, channel, message}, last_logged_.load(std::memory_order_relaxed));
   }
@@ -281,7 +281,7 @@ std::vector<raft::NodeId> Pubsub::PeersUp() const {
 
 void Pubsub::SendChangedCounts() {
   while (channels_.changed()) {
-    if (!sending_mu_.TryLock()) return;  // The holder checks again.
+    if (!sending_mu_.TryLock()) return;  // The lock's holder will send our changes.
     const std::vector<SubscriberCount> changes = channels_.TakeChanges();
     for (auto peer = informed_.begin(); peer != informed_.end();) {
       if (SendCounts(*peer, changes, /*all=*/false)) {
@@ -317,7 +317,7 @@ void Pubsub::Maintain() {
     }
   }
   sending_mu_.Unlock();
-  TellChanges();  // For callers that found the lock held.
+  TellChanges();  // Send changes that others skipped while the lock was held.
 }
 
 bool Pubsub::SendCounts(raft::NodeId to, const std::vector<SubscriberCount>& counts, bool all) {

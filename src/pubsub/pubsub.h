@@ -40,7 +40,7 @@ namespace kiwi::pubsub {
 // route may be faster. So each kind waits for the other:
 // - A direct message names the last entry that published anything on its node. The receiver holds
 //   it until that entry is applied.
-// - A logged message names a barrier, which its node has sent after its direct messages. The
+// - A logged message names a barrier: a numbered marker that its node has sent after its direct messages. The
 //   receiver holds it until that barrier arrives.
 
 // The class is thread-safe.
@@ -79,7 +79,7 @@ class HoldbackQueue {
   bool empty() const { return bytes_.load() == 0; }
 
  private:
-  // The messages of an entry come before the direct messages that name it.
+  // The delivery order: the messages of entry `index` come before the direct messages that wait for that entry.
   struct Position {
     raft::LogIndex index = 0;
     bool direct = false;
@@ -163,8 +163,8 @@ class Pubsub final : public commands::PubsubView {
   void OnEntryBegun(raft::LogIndex index) { applying_ = index; }
   // Says whether the next records come from a client of this process.
   void SetOwnRecords(bool own) { own_records_ = own; }
-  // Makes later messages wait for the current entry on other nodes, because it may close
-  // subscribers there.
+  // Makes other nodes hold later messages until they have applied the current entry. The entry changes a user, so it
+  // may close subscribers that must not get those messages.
   void OnUserChanged() { last_logged_.store(applying_, std::memory_order_relaxed); }
   void OnEntryApplied(raft::LogIndex index) { holdback_.Advance(index); }
   void OnSnapshotInstalled() { last_logged_.store(0, std::memory_order_relaxed); }
@@ -176,9 +176,9 @@ class Pubsub final : public commands::PubsubView {
   void OnPeerDown(raft::NodeId peer) KIWI_EXCLUDES(sending_mu_);   // The link to `peer` is down.
   void OnPeerSilent(raft::NodeId peer) KIWI_EXCLUDES(counts_mu_);  // The link from `peer` is down.
   void OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string_view payload);
-  // Sends the changed subscriber counts to the peers. Call this at the end of each loop iteration,
-  // before replies are sent, so that a client that knows of a subscription finds it counted on the
-  // other nodes.
+  // Sends the changed subscriber counts to the peers. Call this at the end of each loop iteration, before replies are
+  // sent. The counts then leave before the reply to SUBSCRIBE does, so that a client that has seen the reply finds
+  // its subscription counted on the other nodes.
   void TellChanges() {
     if (channels_.changed()) [[unlikely]]
       SendChangedCounts();

@@ -28,8 +28,8 @@ void Fail(Context& ctx, std::string_view why) {
   ctx.session->CloseAfterReply();
 }
 
-// A replica deletes its data before it finds that it cannot load a file, so it must not get one.
-// After this error it logs the text and tries again; after any other it would fall back to SYNC.
+// Refuses a replica that cannot load expiring hash fields, because it would delete its data before it found that out.
+// After NOMASTERLINK, a replica logs the text and tries again. After any other error it would fall back to SYNC.
 void RefuseOlderReplica(Context& ctx) {
   ctx.reply.Error(
       "NOMASTERLINK A hash field has a time to live, so only Valkey 9 or later can replicate");
@@ -49,7 +49,7 @@ bool HasExpiringFields(Context& ctx) {
 void SendFile(Context& ctx, const DataFile& file) {
   constexpr uint64_t kPieceBytes = 1 << 20;
   for (uint64_t at = 0; at < file.bytes; at += kPieceBytes) {
-    // The size is 0, because a pending piece holds no memory.
+    // Report a size of 0, because a piece holds no memory until it is read.
     ctx.deferred->Add(ctx.reply, 0, [at, read = file.read, session = ctx.session](auto& reply) {
       const Result<std::string> piece = read(at);
       if (piece.ok()) {
@@ -71,7 +71,7 @@ void Synchronize(Context& ctx, bool partial_form) {
   ReplicaOptions& options = replica.options();
   // Tools that use SYNC or want only the file get everything, as they do from Valkey.
   if (!partial_form || options.only_data) options.takes_field_expiry = true;
-  // A refused replica returns every second, so this check must not cost a checkpoint.
+  // Check before making the file: a refused replica retries every second, and each file costs a checkpoint.
   if (!options.takes_field_expiry && HasExpiringFields(ctx)) return RefuseOlderReplica(ctx);
   if (!options.only_data) replica.Follow();
   const Result<DataFile> file = ctx.server->data_files->Make(options);
@@ -121,7 +121,7 @@ bool FilterArg(Context& ctx, std::string_view value, ReplicaOptions* options) {
   return false;
 }
 
-// Only Valkey names its version.
+// Parses the value of REPLCONF VERSION, which only Valkey sends.
 bool IsValkey9OrLater(std::string_view version) {
   int64_t major = 0;
   return ParseInt64(version.substr(0, version.find('.')), &major) && major >= 9;

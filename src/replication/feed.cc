@@ -79,7 +79,7 @@ std::optional<std::string> ReplicationStream::ReadFrom(uint64_t offset) const {
 
 namespace {
 
-// Ignores other databases. A hash that MOVE or COPY puts there already had its expiring fields.
+// Returns true if a changed hash has expiring fields. Skips other databases: MOVE and COPY create no such fields.
 bool LeavesExpiringFields(const keyspace::Db& db, std::span<const commands::ChangedKey> changes) {
   return std::ranges::any_of(changes, [&db](const commands::ChangedKey& change) {
     const keyspace::Object* const object =
@@ -152,7 +152,7 @@ bool ReplicationFeed::Resume(std::shared_ptr<connection::PushQueue> replica,
       (options.takes_field_expiry || position.offset >= stream_->field_expiry_end())) {
     missed = stream_->ReadFrom(position.offset);
   }
-  // Refuse a gap that could overflow the replica's queue, or the replica would reconnect forever.
+  // Refuse a gap that could overflow the replica's output limit, because it would be closed and reconnect forever.
   const size_t limit = settings_.replica_output_limit().hard_bytes;
   if (!missed || (limit != 0 && missed->size() > limit / 2)) {
     ++counts_.partial_syncs_refused;
@@ -269,8 +269,8 @@ ReplicationStats ReplicationFeed::GetStats() {
 
 // --- the applier ---
 
-// A deletion never overtakes earlier commands of its record, because they may have moved the key.
-// If there are none, it is sent on its own, so that expiry creates no transactions.
+// Queues an UNLINK after the record's earlier commands, because those may have moved the key. If there are none, the
+// UNLINK is sent as a unit of its own, so that expiry alone does not wrap a command in MULTI/EXEC.
 void ReplicationFeed::NoteExpired(int db, std::string_view key) {
   const std::string_view command[] = {"unlink", key};
   if (noted_.size() != 0) return noted_.Add(db, command);
@@ -373,8 +373,8 @@ void AddMasterLinkStats(const commands::ClusterState& cluster, uint64_t offset,
   rows.Constant("replica_announced", 1);
 }
 
-// Tools subtract a replica's offset from the master's to get its lag. So a node is shown as far below
-// `offset` as it lags in the Raft log.
+// Tools subtract a replica's offset from the master's to get its lag. So each Raft follower's offset is shown as
+// `offset` minus the number of log entries by which it lags.
 void AddReplicaStats(const commands::ClusterState& cluster,
                      std::span<const commands::ClientInfo> clients, uint64_t offset,
                      const metrics::Rows& rows) {

@@ -171,8 +171,8 @@ class ReplicationFeed {
   void NoteExpiredFields(int db, std::string_view key, const keyspace::ExpiredFields& fields);
   // Sends the reported commands as one unit.
   void EndRecord() KIWI_EXCLUDES(mu_);
-  // Drops commands that were reported but not sent, because the stream began or ended in the middle
-  // of one. The RDB file of a later replica contains the whole entry.
+  // Drops commands that were reported but not sent, because the stream began or ended in the middle of their record.
+  // No replica misses them: the RDB file of a later replica contains the whole entry.
   void EndEntry();
   // Ends the stream, because all data were replaced. Replicas then need a full sync.
   void CloseAll() KIWI_EXCLUDES(mu_);

@@ -179,7 +179,7 @@ class Authorizer {
   Step LogInByCertificate(Batch& batch);
   // Confirms a provisional login if that needs no wait.
   void ConfirmLogin(Batch& batch);
-  // Applies the rules above to a request that has passed the checks below. Returns nullopt if the
+  // Applies the class comment's rules to a request that passed CheckLogin and CheckPermissions. Returns nullopt if the
   // request may go on, or else the pass's next step.
   std::optional<Step> AwaitCurrentUsers(Batch& batch, Request& request);
 

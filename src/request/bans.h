@@ -36,7 +36,7 @@ class Bans {
   explicit Bans(const keyspace::Records::Text& text);
   static auto Fields(auto& b) { return std::tie(b.voided_, b.bans_); }
 
-  // Bans the record's call. If it calls a script that is banned with other arguments, it bans every call of the script.
+  // Bans the record's call. If the same script already has a ban, the new ban covers every call of that script.
   // Evicts the oldest ban if there are too many.
   void Add(std::string position, LoggedCalls calls);
   // Returns false if there is no such ban.

@@ -291,8 +291,8 @@ struct Pass {
   };
   Reservation reservation;
   LapTimer timer;
-  // The batch whose write woke blocked clients, shared between that batch and theirs. The last
-  // owner completes it, so the writer's client sees the elements gone, as in Redis.
+  // Delays the reply to a write until the clients that it woke are served, so the writer sees their elements gone, as
+  // in Redis. The writer's batch and the woken batches share this pointer; the last owner completes the writer's.
   std::shared_ptr<Batch> held_reply;
 
   // --- for the rest of the batch ---

@@ -806,7 +806,7 @@ Status Engine::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_
       log_->LastIndex(), applied_index_);
   raft::HardState hard_state = initial_.hard_state;
   if (hard_state.term < checkpoint.term) {
-    // Terms and votes are always synced, so this log is an older copy, and lacks votes as well.
+    // Terms and votes are always synced, so this log is an old copy that may lack votes. Only a sole voter goes on.
     if (checkpoint.membership.voters != std::vector<raft::NodeId>{node_id}) {
       suspect_ = Suspect::kLog;
       return {StatusCode::kCorruption, "the log is from an earlier term than the checkpoint"};

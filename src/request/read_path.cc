@@ -52,8 +52,8 @@ Step ReadPath::Execute(Batch& batch, Request& request) {
                                command.spec->find_keys == nullptr;
     if (!fast && !(reads_one_key && WritesStaySmall(batch) && IsShort(batch, request)))
       return Step::kEndPass;
-    // The pending requests still use the connection's user, protocol and subscriptions. AUTH, RESET
-    // and all other commands that change these are forbidden in scripts.
+    // The pending requests still use the connection's user, protocol and subscriptions, so AUTH, RESET and other
+    // commands that change these wait for the next pass. All such commands have the flag kNoScript.
     if (command.Is(commands::kNoScript)) return Step::kEndPass;
     if (command.Is(commands::kReadOnly) || command.Is(commands::Special::kPublish)) {
       if (++batch.pass.attached_reads > kAttachedReadsMax) return Step::kEndPass;

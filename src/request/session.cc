@@ -326,8 +326,8 @@ void Session::RunOnLoop() {
     outcome.replies.clear();
     if (OverOutputLimit(now_ns / 1'000'000)) return;
   }
-  // Push messages wait for the end of the batch. A pass may only have prepared the next request,
-  // whose reply must precede the messages that the preparation caused.
+  // Push messages wait for the end of the batch. A pass may only have prepared the next request, for example by
+  // deleting expired keys, and that request's reply must precede the resulting messages.
   const bool answered = !outcome.deferred.pending() && batch_.finished();
   if (answered) SendPushes(now_ns / 1'000'000);
   tracer_.AfterPass(answered);

@@ -88,7 +88,7 @@ class Login {
   // Ends the provisional state. Call this once the node has all changes of users acknowledged before the login.
   void Confirm();
 
-  // `user` has accepted the password. After an AUTH inside EXEC, Audited names the previous user
+  // Logs in as `user`, whose password the caller has checked. After an AUTH inside EXEC, Audited names the old user
   // until EndExec.
   void ByPassword(acl::AclUserRef user, std::string_view password, bool in_exec);
   void EndExec() { exec_user_.reset(); }

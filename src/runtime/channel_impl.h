@@ -37,8 +37,8 @@ class TaskQueue {
 
   // Queues the task and returns true, unless the queue is full or other tasks wait for room.
   bool TryPush(Task* task, Affinity affinity) { return TryEnqueue({task, affinity}, affinity); }
-  // Queues a worker-only task in the fast lane, and returns false if that is empty or has no room.
-  // The pop that finds the task moves it to its own lane.
+  // Queues a worker-only task in the fast (kAny) lane, behind the fast tasks. Returns false if that lane is empty or
+  // the level is full. The pop that reaches the task moves it to the worker-only lane.
   bool TryPushBehindFast(Task* task) {
     return depth(Affinity::kAny) > 0 && TryEnqueue({task, Affinity::kWorkerOnly}, Affinity::kAny);
   }
@@ -143,7 +143,7 @@ class TaskQueue {
     KIWI_CHECK(lane.queue.enqueue(lane.producer, entry), "out of memory");
     lane.pushed.fetch_add(1, std::memory_order_seq_cst);  // SleepGate::Wake needs seq_cst.
   }
-  // The task keeps counting toward the level's capacity.
+  // Moves a task from TryPushBehindFast to the worker-only lane. It keeps counting toward the level's capacity.
   void MoveToOwnLane(Entry entry, Lane& from) KIWI_EXCLUDES(mu_) {
     WriterLock lock(mu_);
     Enqueue(entry, entry.affinity);
@@ -208,8 +208,8 @@ inline void SleepGate::Wake(int n) {
   // operations. So at least one side sees the other (Dekker).
   if (waiting_.load(std::memory_order_seq_cst) == 0) {
     pending_.exchange(true, std::memory_order_seq_cst);
-    // A thread that has announced itself meanwhile may have missed the flag, so continue and wake
-    // it.
+    // A thread that has entered Sleep meanwhile may have missed pending_. If there is one, continue below and wake
+    // it explicitly.
     if (waiting_.load(std::memory_order_seq_cst) == 0) return;
   }
   MutexLock lock(mu_);
@@ -217,7 +217,7 @@ inline void SleepGate::Wake(int n) {
     ++tickets_;
     ticket_granted_.NotifyOne();
   }
-  // A thread that has announced itself but is not waiting yet checks the flag under the mutex.
+  // Set pending_ for a thread that is in Sleep but not waiting yet. WaitForTicket checks it under the mutex.
   if (n > 0) pending_.store(true, std::memory_order_seq_cst);
 }
 

@@ -66,7 +66,7 @@ struct BreakerTransition {
   BreakerState from = BreakerState::kClosed;
   BreakerState to = BreakerState::kClosed;
   BreakerCause cause = BreakerCause::kFailures;
-  // Values of the window that caused the change; otherwise 0.
+  // The counts in the window that caused the change, or 0 if the change had another cause.
   uint64_t requests = 0;
   uint64_t failures = 0;
 };

@@ -36,7 +36,7 @@ struct PriorityChannel::Impl {
     gate.Wake(workers);
   }
 
-  // A net loop looks for more fast tasks by itself.
+  // Lets waiting tasks into the level, and wakes threads for them. A calling net loop finds fast tasks by itself.
   void Admit(size_t level, bool on_loop) {
     const TaskQueue::Admitted admitted = levels[level].Admit();
     if (admitted.worker_only > 0) WakeForLevel(level, admitted.worker_only);
@@ -62,7 +62,7 @@ struct PriorityChannel::Impl {
     return task;
   }
 
-  // With weighted scheduling High is not urgent, since a reserve thread would exceed its share.
+  // Returns true if the reserve worker serves the level. With weights it skips High, which would exceed its share.
   bool IsUrgent(size_t level) const {
     const Priority least =
         weighted.load(std::memory_order_relaxed) ? Priority::kCritical : Priority::kHigh;
@@ -145,7 +145,7 @@ bool PriorityChannel::Withdraw(WaitTicket ticket, Priority priority) {
 
 Task* PriorityChannel::TryPopForWorker() {
   Task* const task = impl_->Pop(/*on_loop=*/false);
-  // The task may take long, and this thread may have received the wake-up for an urgent one.
+  // Wake the reserve: `task` may take long, and this thread may have consumed the wake-up meant for an urgent task.
   if (task != nullptr && impl_->UrgentWaits()) impl_->reserve_gate.Wake(1);
   return task;
 }

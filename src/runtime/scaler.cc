@@ -52,7 +52,7 @@ void PoolScaler::Track(const PoolInput& in) {
     if (!evaluating_) mark_ = {in.now_ms, in.commands_done};
   }
   if (in.may_shrink && low_since_ms_ < 0) low_since_ms_ = in.now_ms;
-  // The last shrink has lasted, so reset the wait before the next one.
+  // No growth has undone the last shrink, so the next shrink needs only the normal waiting time.
   if (last_shrink_ms_ >= 0 && in.now_ms - last_shrink_ms_ > ReversalWindowMs()) {
     last_shrink_ms_ = -1;
     shrink_patience_ = 1;
@@ -180,7 +180,7 @@ PoolInput Scaler::NetworkInput(const Observation& o) {
   in.pressure = PressureOf(
       std::max(queue_load, Ratio(static_cast<double>(o.loop_delay_us), high_us)),
       queued <= options_.network_queue_low && o.loop_delay_sum_us <= options_.loop_delay_low_us);
-  // An iteration that another process interrupts is long, but says little about the load.
+  // Cap the delay, because an iteration that another process has preempted is long but says little about the load.
   const double delay_sum_us =
       std::min(static_cast<double>(o.loop_delay_sum_us), high_us * o.network_threads);
   average_delay_sum_us_ += (delay_sum_us - average_delay_sum_us_) * kDelayWeight;

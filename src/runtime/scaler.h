@@ -131,7 +131,7 @@ struct ScalerOptions {
 
   // The network pool has two signals: the number of parsed commands that wait for the channel, and
   // the delay of one loop iteration. The load is high if either is high, and low if both are low.
-  // Both are summed over all loops to evaluate a growth; otherwise every growth would seem to help.
+  // To evaluate a growth, the signals are summed over all loops, because per-loop values fall with every growth.
   // The pool may shrink if the same total delay, spread over fewer loops, would still be low.
   double network_queue_high = 256;
   double network_queue_low = 16;

@@ -37,7 +37,7 @@ STACK_OF(X509) * ChainOf(SSL_CTX* context) {
   return chain;
 }
 
-// Makes `first` describe the certificate if it expires earlier.
+// Stores the certificate's expiry and serial in `first` if it expires earlier than the one that `first` describes.
 void KeepEarlier(const X509* certificate, Expiry* first) {
   if (certificate == nullptr || NotAfter(certificate) >= first->unix_s) return;
   first->unix_s = NotAfter(certificate);
@@ -154,7 +154,7 @@ bool IsInChain(SSL_CTX* context, const X509* certificate) {
   return false;
 }
 
-// Appends the intermediate certificates that the authorities have and the certificate's file lacks.
+// Appends the intermediate certificates that are in the CA store but missing from the certificate's file.
 // The chain need not reach a root, because only the peer has to trust one.
 Status CompleteChain(SSL_CTX* context, const KeyPair& pair) {
   const std::string what = "the chain of the certificate " + pair.cert_file;

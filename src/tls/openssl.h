@@ -7,7 +7,7 @@
 
 namespace kiwi::tls {
 
-// The common name does not count as a host, because a client's is often a name of its own choice.
+// Host checks ignore the common name, because a client can often choose the common name of its certificate.
 inline constexpr unsigned kHostFlags =
     X509_CHECK_FLAG_NEVER_CHECK_SUBJECT | X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS;
 

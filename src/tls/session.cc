@@ -21,8 +21,8 @@ constexpr size_t kBatchBytes = 4 * kRecordBytes;
 // A small Read takes about this much from the socket at most, so that a flood of empty records
 // cannot occupy the thread.
 constexpr size_t kReceiveBytesMax = 4 * kRecordBytes;
-// OpenSSL answers some messages, such as key updates, while it reads. The answers leave with the
-// next Write, and no output limit counts them. So a session breaks once about this many bytes wait.
+// OpenSSL answers some messages, such as key updates, while it reads. The answers are sent with the next Write, and
+// no output limit counts them. So the session fails once about this many bytes of answers are unsent.
 constexpr size_t kAnswerBytesMax = 4096;
 
 // Sessions borrow this buffer while they write, so that idle ones need none.
@@ -38,7 +38,7 @@ int VerifyMode(ClientAuth auth) {
   return SSL_VERIFY_PEER | (auth == ClientAuth::kRequired ? SSL_VERIFY_FAIL_IF_NO_PEER_CERT : 0);
 }
 
-// A renegotiation ends the input. OpenSSL alone would refuse thousands of them in each record.
+// Ends the input at the first renegotiation request. OpenSSL would only refuse it, and one record can hold thousands.
 void EndAtRenegotiation(const SSL* ssl, int event, int alert) {
   if (event != SSL_CB_WRITE_ALERT || (alert & 0xff) != SSL_AD_NO_RENEGOTIATION) return;
   SSL_set_shutdown(const_cast<SSL*>(ssl), SSL_get_shutdown(ssl) | SSL_RECEIVED_SHUTDOWN);
@@ -128,7 +128,7 @@ Result<Progress> Session::Handshake() {
 
 int Session::OnRead(BIO* bio, char* out, int size) {
   const int n = static_cast<Session*>(BIO_get_data(bio))->Receive(out, static_cast<size_t>(size));
-  // OpenSSL never learns of the end of the input, because it would refuse to write afterwards.
+  // Report the end of the input as "retry", because OpenSSL would refuse to write after it has seen the end.
   BIO_clear_retry_flags(bio);
   if (n < 0) BIO_set_retry_read(bio);
   return n;
@@ -138,7 +138,7 @@ int Session::Receive(char* out, size_t size) {
   if (receive_budget_ == 0) return -1;
   // During a handshake, the peer waits for this side's messages before it sends more.
   if (!established_ && !SendUnsent(0)) return -1;
-  // The records of a blocked Write take less than twice the size of their contents.
+  // Check for piled-up answers. A blocked Write's own records take less than twice its plain bytes (unreported_).
   if (unsent_.size() > 2 * unreported_ + kAnswerBytesMax) {
     error_ = "the peer sends too many control messages";
     return -1;
@@ -173,7 +173,7 @@ void Session::NoteFailure() {
   } else if (error_.empty()) {
     error_ = TakeError();
   }
-  // The socket stays readable from now on, so a polling caller reads again and sees the error.
+  // The shutdown keeps the socket readable, so a polling caller reads again and sees the error.
   ::shutdown(fd_, SHUT_RD);
 }
 

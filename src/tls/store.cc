@@ -31,7 +31,7 @@ void ToClientAuth(const config::Value& value, ClientAuth* auth) {
 }  // namespace
 
 Status Store::Load(const ContextOptions& options, const Policy& policy) {
-  // The stamps come first, so that a change during the load causes another one.
+  // Take the stamps before loading, so that a file that changes during the load is loaded again.
   std::string stamps = FileStamps(options);
   std::shared_ptr<const Context> context;
   if (!options.server.cert_file.empty()) {
