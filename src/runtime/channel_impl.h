@@ -177,8 +177,8 @@ class SleepGate {
   // first publish its work with a seq_cst operation.
   void Wake(int n);
 
-  // Sleeps until it is woken, but at most timeout_ms. Calls `has_work` once more after the thread
-  // has announced itself. So either this thread sees a task that was pushed before, or the producer
+  // Sleeps until it is woken, but at most timeout_ms. Calls `has_work` after the thread has counted itself in
+  // waiting_. So either this thread sees a task that was pushed before, or the producer that pushes the task
   // sees the sleeping thread.
   template <typename HasWork>
   void Sleep(int timeout_ms, HasWork has_work) {
