@@ -19,7 +19,7 @@ struct Override {
   std::vector<std::string> words;  // Up to the next argument that begins with --.
 };
 
-// An override of this name holds the text of the standard input, which is read like a file.
+// The name of a special Override that holds the text of the standard input, which is parsed like a file.
 inline constexpr std::string_view kStandardInput = "-";
 
 struct CommandLine {

@@ -197,7 +197,7 @@ std::optional<SetError> Config::ParseAll(NameValues pairs, std::vector<size_t>* 
       const Value& current = (*values)[*option];
       const auto value =
           ParseValueText(Options()[*option], pair.second, /*verbatim=*/true, current);
-      // Accepting the current value would confirm a guess at a secret.
+      // An immutable secret is refused even with its current value, because success would confirm a guess.
       const bool secret = Options()[*option].Has(kSecret) && !current.text.empty();
       if (!value.ok() || value->text != current.text || secret) {
         return fail(name, "can't set immutable config");
@@ -299,7 +299,7 @@ void Config::Subscribe(const Rows& rows, Listener listener) {
   subscriptions_.push_back(std::move(subscription));
 }
 
-// Values that agree now may contradict the environment or the command line at the next start.
+// Checks that the server could restart with `text` as its file, given the same environment and command line.
 Status Config::CheckNextStart(std::string_view text) const {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<Config> next,
                         ReadSources(text, file_, overrides_, variables_));

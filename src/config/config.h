@@ -39,7 +39,7 @@ struct SetError {
 class Config {
  public:
   using NameValues = std::span<const std::pair<std::string_view, std::string_view>>;
-  // Runs on the thread that calls Set, with the new values in place, and never beside another listener. An error
+  // Runs on the thread that calls Set, with the new values in place, and never concurrently with another one. An error
   // refuses the change, and its message goes to the client. A listener may read the configuration but not set it.
   using Listener = std::function<Status(const Config&)>;
 
@@ -95,8 +95,8 @@ class Config {
   // Returns true if the running Set names the option. Only for listeners.
   bool IsBeingSet(std::string_view name) const;
 
-  // Connects the options that are replicated. `in_force` returns the cluster's values by name. Find, List, Set and
-  // Rewrite use those, while Read returns the values of the start or of the last Set. Set calls `change` if it names
+  // Connects the replicated options. `in_force` returns the cluster's values by name. Find, List, Set and
+  // Rewrite use those, while Read returns the values from startup or from the last Set. Set calls `change` if it names
   // one of these options.
   using InForce = std::function<std::vector<std::pair<std::string_view, int64_t>>()>;
   void BindReplicated(InForce in_force, Listener change) {
@@ -127,7 +127,7 @@ class Config {
   Status Rewrite();
 
   const std::string& file() const { return file_; }  // An absolute path, or empty.
-  // Returns log lines about the options of the start that act differently than in Redis.
+  // Returns warnings to log about startup options that act differently than in Redis.
   const std::vector<std::string>& warnings() const { return warnings_; }
   // Returns the origin of a value, for messages: "kiwi.conf:12: [storage] dir = /data".
   std::string Where(std::string_view name) const;
@@ -159,7 +159,7 @@ class Config {
       KIWI_REQUIRES(set_mu_);
   // Makes the changes that go through the log.
   std::optional<SetError> Commit(NameValues pairs) const;
-  // If the option has its default, gives the place of the option `with`, unless that is empty.
+  // Implements Where. If `option` has its default and `with` is not empty, reports where the option `with` was set.
   std::string WhereLocked(size_t option, std::string_view with = {}) const KIWI_REQUIRES(mu_);
 
   mutable Mutex mu_;  // Never held while a listener runs.

@@ -55,7 +55,7 @@ struct ParseState {
   std::string_view current;  // The last line read. inih may see only its start.
   int line = 0;
   bool indented = false;       // True if `current` is indented.
-  bool section_is_new = true;  // The section has no key yet that a line could continue.
+  bool section_is_new = true;  // True until the section's first key.
   std::vector<IniEntry> entries;
 };
 

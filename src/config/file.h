@@ -34,7 +34,7 @@ Result<std::string> ReadConfigFile(const std::string& path);
 // Returns kConfig for a pipe, a socket or a terminal, which a server could not read again when it restarts itself.
 Status CheckRereadable(const std::string& path);
 
-// Tells the form of a file by its first line that is not a comment.
+// Returns true for Redis's form and false for INI, judging by the first line that is not a comment.
 bool IsRedisConf(std::string_view text);
 
 // The parsers return kConfig with the number of the wrong line: "12: …".

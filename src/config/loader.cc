@@ -28,7 +28,7 @@ std::string DidYouMean(const std::string& nearest) {
 }
 
 Status UnknownKey(const std::string& where, IniEntry entry) {
-  // In a line of a redis.conf, the text before the first ':' or '=' may include a password.
+  // Quote only the key's first word: if the line was meant for a redis.conf, the rest may be a password.
   entry.key.resize(std::min(entry.key.find_first_of(" \t"), entry.key.size()));
   if (entry.section.empty()) {
     return Refusal(fmt::format("{}: {} is not in a [section]", where, entry.key));
@@ -80,7 +80,7 @@ std::string FirstWord(const std::string& line) {
 Result<std::vector<std::string>> ExpandPattern(const std::string& pattern) {
   if (pattern.find_first_of("*?[") == std::string::npos) return std::vector<std::string>{pattern};
   glob_t found{};
-  // A folder that cannot be read may hold a password, so only a missing one is skipped.
+  // Only a missing folder is skipped. An unreadable one is an error, because a file in it may set a password.
   const auto is_fatal = [](const char*, int error) {
     return error == ENOENT || error == ENOTDIR ? 0 : 1;
   };
@@ -100,7 +100,7 @@ bool IsServiceLink(std::string_view name, std::string_view text) {
   return text.starts_with("tcp://") || text.starts_with("udp://") || text.starts_with("sctp://");
 }
 
-// Docker's --link sets the same variables, and KIWI_NAME.
+// Returns true for the other variables that Kubernetes or Docker's --link set for a service.
 bool IsServiceDetail(std::string_view name) {
   return name == "KIWI_NAME" || name.find("_SERVICE_") != std::string_view::npos ||
          name.find("_PORT_") != std::string_view::npos;
@@ -120,14 +120,14 @@ std::map<std::string, std::string> PrefixedVariables() {
   return found;
 }
 
-// Other programs use the prefix as well, so only a name that is close to an option's is suspect.
+// Returns the option that an unknown variable may be a misspelling of, if any. Other programs use the prefix too.
 std::optional<size_t> OptionMeantBy(const std::string& name) {
   constexpr size_t kLettersMin = 4;  // A shorter word is close to anything short.
   std::string words = name.substr(kVariablePrefix.size());
   if (words.size() < kLettersMin || IsServiceDetail(name)) return std::nullopt;
   if (words.starts_with("CTL_")) return std::nullopt;  // A flag of kiwi-ctl.
   std::ranges::replace(words, '_', '-');
-  // A flag may name the section of one of Redis's options, but a variable may not.
+  // Catches a variable that adds the section to a Redis option's name, which only flags may do.
   if (const size_t dash = words.find('-'); dash != std::string::npos) {
     if (const auto option = FindOption(std::string(words).replace(dash, 1, "."))) return option;
   }
@@ -207,7 +207,7 @@ Status Loader::ReadIni(std::string_view text, const std::string& path) {
 Status Loader::ReadDirective(const Directive& directive, const std::string& path) {
   const std::string where = fmt::format("{}:{}", path, directive.line);
   const auto refuse = [&](const std::string& why) {
-    // In a line that was meant for the INI form, a password may follow the = sign.
+    // Quote only the text before '=': if the line was meant for an INI file, a password may follow.
     const std::string name = directive.name.substr(0, directive.name.find('='));
     return Refusal(fmt::format("{}: {}: {}", where, name, why));
   };
@@ -310,7 +310,7 @@ void Loader::Store(size_t option, Value value, const std::string& source, std::s
 }
 
 // The last of `users` is new. It replaces a user of that name from another source, because CONFIG
-// REWRITE copies the users of all sources into the main file.
+// CONFIG REWRITE copies the users of all sources into the main file.
 Value Loader::WithoutOverriddenUser(const Value& users, const std::string& source) {
   const std::string name = FirstWord(users.words.back());
   user_sources_.push_back(source);

@@ -15,7 +15,7 @@ namespace kiwi::config {
 
 // Messages show this in place of a secret.
 inline constexpr std::string_view kHidden = "…";
-// The place that messages give for a flag.
+// The location that error messages show for an option that was set by a flag.
 inline constexpr std::string_view kCommandLine = "command line";
 
 struct Variable {
@@ -49,7 +49,7 @@ class Loader {
   // Returns the values by index into Options(). If a file in Redis's form was read, kPath options
   // start from `dir`, because Redis makes that its working directory.
   std::vector<Value> Values() const;
-  // Returns the folder from which these paths start, or an empty string for that of the process.
+  // Returns the folder that relative kPath options start from, or an empty string for the process's working directory.
   std::string WorkingDirectory() const;
   // Returns where each option was set last, or an empty string if it has its default.
   const std::vector<std::string>& places() const { return places_; }

@@ -48,7 +48,7 @@ enum OptionFlag : uint16_t {
   kPath = 32,         // In a redis.conf, a relative path starts from `dir`.
   kReread = 64,       // Each restart reads the named file again, so it must not be a pipe.
   kNoEffect = 128,    // An option of Redis whose value is only checked and kept.
-  kRestricted = 256,  // Redis allows more values. The error about them quotes the help.
+  kRestricted = 256,  // Kiwi allows fewer values than Redis; the error quotes the help.
 };
 
 inline constexpr int64_t kUnbounded = std::numeric_limits<int64_t>::max();
@@ -169,7 +169,7 @@ struct Conflict {
   std::string_view option;  // The option to change.
   std::string reason;
   std::string allowed = {};    // Empty if the reason says it.
-  std::string_view with = {};  // The other option. The message gives its line if `option` has none.
+  std::string_view with = {};  // The other option. Its location is shown if `option` is not set.
 };
 
 // The functions below make the rows. `name` is "section.name".

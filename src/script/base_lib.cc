@@ -253,7 +253,7 @@ int CollectGarbage(lua_State* L) {
   return 1;
 }
 
-// Its upvalue is the global `next`, which scripts may compare with what it returns.
+// Pushes `pairs`. Its upvalue is the global `next`, so that `pairs(t) == next` holds, as in Lua.
 void PushPairs(lua_State* L) {
   PushSlot(L, kGlobals);
   lua_getfield(L, -1, "next");

@@ -31,14 +31,14 @@ constexpr size_t kKeptBytes = 4 << 20;
 constexpr size_t kStep = 16;
 constexpr size_t kSmallMax = 1024;
 
-// A gap after each block shows the fuzzer an overflow. Other builds must agree on the layout.
+// In fuzz builds, a gap after each block exposes overflows. Other builds have none, since nodes must agree on layout.
 #ifdef KIWI_HEAP_REDZONES
 constexpr size_t kRedzoneBytes = 16;
 #else
 constexpr size_t kRedzoneBytes = 0;
 #endif
 
-// Steps of 16 bytes up to 1 KiB, then four for each doubling.
+// Returns the size class. Classes are 16 bytes apart up to 1 KiB; above that, there are four for each doubling.
 size_t ClassOf(size_t size) {
   size += kRedzoneBytes;
   if (size <= kSmallMax) return (size + kStep - 1) / kStep;
@@ -59,8 +59,8 @@ void* Expose(void* block, size_t size, size_t bytes) {
   return block;
 }
 
-// For the fuzzer, fills a new block with values that Lua takes for strings at a wild address. So reading an unset slot
-// crashes.
+// In fuzz builds, fills a new block with Lua values that look like strings at an invalid address, so that reading an
+// uninitialized slot crashes.
 void* Scribble(void* block, size_t size) {
   if constexpr (kRedzoneBytes != 0) {
     constexpr uint64_t kWildString[] = {1, 4};
@@ -71,15 +71,15 @@ void* Scribble(void* block, size_t size) {
   return block;
 }
 
-// The kernel takes `hint` if that range is free. Returns null if there is no room anywhere.
+// Reserves kRangeBytes of address space, at `hint` if that is free. Returns null if there is no room anywhere.
 char* MapInaccessible(uintptr_t hint) {
   void* const range = mmap(reinterpret_cast<void*>(hint), kRangeBytes, PROT_NONE,
                            MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
   return range == MAP_FAILED ? nullptr : static_cast<char*>(range);
 }
 
-// Returns a range at a random multiple of kRangeAlignment, or null. The kernel's own choice shows how
-// large the address space is.
+// Returns a range at a random multiple of kRangeAlignment, or null. Each new hint lies below the address that the
+// kernel chose last, and so within the address space.
 char* MapAligned() {
   constexpr int kTriesMax = 10'000;  // ThreadSanitizer leaves only a hundredth of the addresses.
   Random random(EntropySeed());
@@ -102,7 +102,7 @@ void* HeapState::Take(size_t size) {
   const size_t bytes = SizeOf(size_class);
   budget -= 4 + static_cast<int64_t>(bytes >> 6);
   if (budget < 0 && bytes > kSmallMax) [[unlikely]]
-    return nullptr;  // The next hook may be far off.
+    return nullptr;  // Fail now: the next budget check by the hook may be far off.
   if (void* const block = free[size_class]; block != nullptr) {
     ASAN_UNPOISON_MEMORY_REGION(block, sizeof(void*));
     std::memcpy(&free[size_class], block, sizeof(void*));

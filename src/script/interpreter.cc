@@ -15,7 +15,7 @@ constexpr int kHooksBetweenPolls = 8;
 
 constexpr size_t kParsedWithoutCollector = 8 << 10;
 
-// Small scripts never collect.
+// The collector first runs at this heap size, so small scripts never pay for it.
 constexpr size_t kFirstCollectionBytes = 256 << 10;
 
 // Runs a collection. The next one starts when memory use has doubled and exceeds
@@ -162,7 +162,7 @@ void ChooseGlobals(lua_State* L, Slot globals) {
 void RaiseStop(lua_State* L) {
   HeapState& heap = HeapOf(L);
   if (heap.stop == Stop::kNone) heap.stop = Stop::kBudget;
-  // A Lua error would first run the handler of an xpcall, with hooks disabled.
+  // Throws a C++ exception, because a Lua error would first run the script's xpcall handler with hooks disabled.
   throw StopException();
 }
 
@@ -202,7 +202,7 @@ Interpreter::Interpreter() {
   heap.run = &run;
   lua_State* const L = lua_newstate(HeapState::Allocate, &heap);
   if (L == nullptr) return;
-  // Lua would exit at an error in a coroutine that is not running, as when its stack cannot grow.
+  // Lua exits the process on an error in a suspended coroutine, such as a failed stack growth. Stop the script instead.
   lua_atpanic(L, [](lua_State* failed) -> int { RaiseStop(failed); });
   if (!RunProtected(L, [](lua_State* inner) { MakeSandbox(inner); })) return;
   lua_sethook(L, OnHook, LUA_MASKCOUNT, kHookInstructions);

@@ -12,7 +12,7 @@
 namespace kiwi::script {
 namespace {
 
-// Prices in units of the budget.
+// Work charged to the script's budget for one operation.
 constexpr int64_t kMpfrWork = 1000;
 constexpr int64_t kQuickPowerWork = 10;
 
@@ -81,7 +81,7 @@ int RoundedPower(lua_State* L) {
   return 1;
 }
 
-// The C library takes one step for each power of two between the operands.
+// Implements math.fmod. Charges for the difference of the exponents, because the C library takes that many steps.
 int Remainder(lua_State* L) {
   const double dividend = luaL_checknumber(L, 1);
   const double divisor = luaL_checknumber(L, 2);

@@ -65,7 +65,7 @@ void AppendNumber(std::string* out, double number) {
 }
 
 // Appends the header of a string, array or map. A size below `limit` goes into the low bits of the
-// type `small`.
+// type byte `small`. Otherwise the type is `wide` (16-bit size) or `wide` + 1 (32-bit size).
 void AppendSize(std::string* out, size_t size, uint8_t small, size_t limit, uint8_t wide) {
   if (size < limit) {
     out->push_back(static_cast<char>(small | size));
@@ -266,7 +266,7 @@ void Reader::Value() {
   }
 }
 
-// A `limit` of 0 unpacks all values, and returns no offset before them.
+// Returns up to `limit` values, preceded by the next offset (-1 at the end). A `limit` of 0 returns all, without it.
 int MsgpackUnpack(lua_State* L, lua_Integer limit, lua_Integer offset) {
   const std::string_view in = CheckString(L, 1);
   const auto size = static_cast<lua_Integer>(in.size());

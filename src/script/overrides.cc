@@ -182,7 +182,7 @@ uint32_t HashString(lua_State* L, std::string_view text) {
   return hash;
 }
 
-// The usual few arguments or results are part of an instruction's price.
+// Charges for a long list of arguments or results. A short list is included in the instruction's cost.
 void ChargeValues(lua_State* L, int64_t values) {
   constexpr int kFreeValuesMax = 16;
   if (values > kFreeValuesMax) Pay(L, values);
@@ -200,7 +200,7 @@ int PrintWithoutNanSign(char* out, const char* format, va_list arguments) {
 
 size_t NodeCount(const Table& table) { return size_t{1} << table.log2_node_count; }
 
-// A new key may rehash its table, which counts the whole array part even if that keeps its size.
+// Calls kSet. If that rehashes the table, charges for the array part, which a rehash scans even if its size stays.
 template <auto kSet, typename Key>
 Value* SetAndCharge(lua_State* L, Table* table, Key key) {
   const Node* const nodes = table->nodes;
@@ -264,7 +264,7 @@ Value* SetAt(lua_State* L, Table* table, int index) {
   return SetAndCharge<LuaSetAt>(L, table, index);
 }
 
-// After the array part, Lua doubles an index until it finds nil. If that overflows, it counts from 1.
+// Beyond the array part, Lua doubles an index until it finds nil. On overflow it scans from 1, which is charged here.
 int Length(Table* table) {
   const int length = LuaLength(table);
   if (length < table->array_size || table->log2_node_count == 0) return length;
@@ -278,13 +278,13 @@ int Length(Table* table) {
   return length;
 }
 
-// A new closure searches the captured locals from the top of the stack down to each of its own.
+// Charges for capturing a local: Lua searches the open upvalues from the top of the stack down to that local.
 void* Capture(lua_State* L, Value* local) {
   Owe(L, ValuesFrom(L, local) / 4);
   return LuaCapture(L, local);
 }
 
-// The parser searches the locals of all enclosing functions for each name.
+// Charges each token by nesting depth, because the parser searches all enclosing functions for each name.
 void ReadToken(Lexer* lexer) {
   Pay(lexer->state, 2 * StateOf(lexer->state).c_calls);
   LuaReadToken(lexer);
@@ -295,7 +295,7 @@ void* LoadBytecode(lua_State* L, void* input, void* buffer, const char* name) {
   return LuaParse(L, input, buffer, name);
 }
 
-// The collector never finds the field __mode. Weak tables would show when it has run. One instruction may
+// Hides the field __mode from the collector, because weak tables would reveal when it has run. One instruction may
 // follow a chain of a hundred metatables, so each lookup is charged.
 const Value* Metafield(Table* metatable, int event, void* name) {
   constexpr int kModeEvent = 3;  // TM_MODE
@@ -318,7 +318,7 @@ void* Intern(lua_State* L, const char* bytes, size_t size) {
   }
   Pay(L, static_cast<int64_t>(passed + size / 32));
   if (string != nullptr) {
-    // The other white means garbage that the collector has not freed yet.
+    // A string with the old white is dead but not yet freed. Flip its colour to revive it.
     if ((string->marks & ~global.current_white & kWhites) != 0) string->marks ^= kWhites;
     return string;
   }
@@ -337,21 +337,21 @@ void* Intern(lua_State* L, const char* bytes, size_t size) {
   return string;
 }
 
-// An error is a C++ exception, whose cost grows with the calls of C functions that it may unwind.
+// Charges for an error. It is a C++ exception, whose cost grows with the number of C calls that it may unwind.
 void Throw(lua_State* L, int status) {
   constexpr int64_t kUnwindWork = 200;
   Owe(L, kUnwindWork * StateOf(L).c_calls);
   LuaThrow(L, status);
 }
 
-// A coroutine counts its instructions by itself, and may end before its first hook. So it pays for that
-// many instructions when it starts.
+// Each coroutine has its own instruction counter, and may end before its first hook call. So it pays for one
+// hook interval in advance when it starts.
 int Resume(lua_State* L, int arguments) {
   Pay(L, lua_status(L) == LUA_YIELD ? 20 : kHookInstructions);
   return PassStop(L, LuaResume(L, arguments));
 }
 
-// The loops of Lua's table library, such as sort, insert and concat, read each element in this way.
+// Charges the loops of Lua's table library, such as sort, insert and concat, which read elements with lua_rawgeti.
 void GetElement(lua_State* L, int table, int index) {
   Pay(L, 2);
   LuaGetElement(L, table, index);
@@ -370,14 +370,14 @@ int ParseNumber(const char* text, lua_Number* number) {
   return LuaParseNumber(text, number);
 }
 
-// A function that returns many values, such as unpack or string.byte, first asks for room.
+// Charges functions that return many values, such as unpack or string.byte, when they reserve stack space.
 int ReserveStack(lua_State* L, int values) {
   const int reserved = LuaReserveStack(L, values);
   if (reserved != 0) ChargeValues(L, values);
   return reserved;
 }
 
-// One instruction copies all values of `...`, which a call or a return then passes on.
+// Call and Return charge for the values that they pass, because a single instruction can copy all of `...`.
 int Call(lua_State* L, Value* function, int results) {
   ChargeValues(L, ValuesFrom(L, function));
   return LuaCall(L, function, results);

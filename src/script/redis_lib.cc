@@ -305,7 +305,7 @@ Function NamedFunction(lua_State* L) {
         RaiseError(L,
                    "ERR function_name argument given to server.register_function must be a string");
       }
-      lua_pushvalue(L, -1);  // Copy the key: converting it in place would confuse lua_next.
+      lua_pushvalue(L, -1);  // Copy the value, because StringAt converts a number in place.
       function.name = StringAt(L, -1);
       lua_pop(L, 1);
       named = true;

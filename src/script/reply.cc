@@ -243,7 +243,7 @@ bool ValueWriter::SpecialTable() {
       lua_pop(L_, 1);
       return false;
     }
-    const std::string_view text = StringAt(L_, -1);  // the table keeps it
+    const std::string_view text = StringAt(L_, -1);  // stays valid: the table holds the string
     lua_pop(L_, 1);
     if (!Has("format", LUA_TSTRING)) {
       lua_pop(L_, 1);

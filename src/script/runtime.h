@@ -43,8 +43,8 @@ inline HeapState& HeapOf(lua_State* L) {
 }
 inline Run& RunOf(lua_State* L) { return *static_cast<Run*>(HeapOf(L).run); }
 
-// Counts a library's buffer outside the heap while the library calls the script, which may call it
-// again. Raises an error if such buffers together exceed the size of the heap.
+// Accounts for a buffer that a library function holds outside the heap while it calls back into the script. Such calls
+// can nest, so raises an error if all held buffers together exceed the size of the heap.
 class HeldBuffer {
  public:
   HeldBuffer(lua_State* L, std::string_view buffer) : run_(RunOf(L)), before_(run_.held_bytes) {

@@ -170,7 +170,7 @@ void PushLibrary(lua_State* L) {
   Protect(L);
 }
 
-// Methods of strings, as in s:len(), come from the same view.
+// Pushes the read-only table `string`, and makes string methods such as s:len() use it too.
 void PushStringLibrary(lua_State* L) {
   PushLibrary<OpenString>(L);
   lua_pushliteral(L, "");

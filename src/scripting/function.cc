@@ -165,8 +165,8 @@ void FunctionLoad(Context& ctx) {
   ctx.reply.Bulk(name);
 }
 
-// Remembers the most recently deleted libraries. Returns true if `name` has just been `removed`, or
-// is one of them.
+// If `removed` is set, records `name` among the recently deleted libraries and returns true. Otherwise returns
+// whether `name` is among them.
 bool TrackDeletion(keyspace::Records& records, std::string_view name, bool removed) {
   constexpr std::string_view kRecord = "shard:deleted-libraries";
   constexpr size_t kNamesMax = 256;
@@ -364,7 +364,7 @@ constexpr CommandSpec kFunctionSubcommands[] = {
          {"[ASYNC | SYNC]", "7.0.0", kPerFunction, "Removes all libraries of functions."},
          {.tips = kToAllShards, .effect = effects::Functions}),
     Help("7.0.0"),
-    // kCheap, because functions may occupy all workers.
+    // kCheap makes it run on a net loop, because functions may occupy all workers.
     Spec("kill", FunctionKill, 2, kNoScript | kAllowBusy | kCheap, kNoKeys,
          {"", "7.0.0", "O(1)", "Ends the function that runs."},
          {.tips = "request_policy:all_shards response_policy:one_succeeded"}),

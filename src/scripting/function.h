@@ -11,7 +11,7 @@
 
 namespace kiwi::commands {
 
-// Takes `subcommand [arg ...]`, and runs this write of FUNCTION as a change of the state that
+// Internal write `_function subcommand [arg ...]`. Runs a FUNCTION write as a change to the state that
 // shards share (shard/log/shared_state.h).
 inline constexpr std::string_view kFunctionCommand = "_function";
 void ChangeFunctions(Context& ctx);

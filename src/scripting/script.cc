@@ -86,7 +86,7 @@ constexpr CommandSpec kScriptSubcommands[] = {
           "Removes all stored scripts."},
          {.tips = kTipsForAllNodes}),
     Help("5.0.0"),
-    // kCheap, because scripts may occupy all workers.
+    // kCheap makes it run on a net loop, because scripts may occupy all workers.
     Spec("kill", ScriptKill, 2, kNoScript | kAllowBusy | kCheap, kNoKeys,
          {"", "2.6.0", "O(1)", "Ends the script that runs."},
          {.tips = "request_policy:all_shards response_policy:one_succeeded"}),

@@ -27,7 +27,7 @@ constexpr size_t kShaBytes = 40;
 // Says how a logged call names its program. EVAL always carries its text, so that it still runs if
 // a SCRIPT FLUSH precedes it in the log.
 enum LoggedKind : uint8_t {
-  kByText = 't',        // All nodes store the script if its text comes again soon.
+  kByText = 't',        // All nodes store the script if the same text is sent again soon.
   kByStoredText = 'T',  // All nodes store the script.
   kBySha = 'h',
   kByFunction = 'f',
@@ -220,8 +220,8 @@ void NoteScriptEnd(const Context& ctx, script::Stop stop, size_t reply_begin) {
                                        2 * static_cast<uint64_t>(stop) + (failed ? 1 : 0));
 }
 
-// Runs the program, and takes its work from the host's budget. Returns true if only the small budget
-// of a net loop has stopped it.
+// Runs the program and charges its work to the host's budget. Returns true if it was stopped only by the smaller
+// budget of a net loop (ScriptRun::budget), and so must run again on a worker.
 bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, ScriptHost& host) {
   const bool applied = ctx.session == nullptr;
   const script::InterpreterLease interpreter(applied ? script::InterpreterLease::For::kApply

@@ -38,7 +38,7 @@ struct ScriptTarget {
 ScriptTarget FindScript(Args args, keyspace::ScriptStore& scripts);
 
 // The decisions of admission that the commands of a script must obey. They depend on one node at
-// one moment, so the log carries them to the other nodes.
+// that node's state at that moment, so the log carries them to the other nodes.
 struct ScriptAdmission {
   bool out_of_memory = false;    // Commands that may add memory fail until the script has written.
   bool cluster_mode = false;     // The rules of cluster_mode.h apply.
@@ -79,7 +79,7 @@ bool MayPublish(Args args, const ScriptTarget& target);
 std::string LoggedScriptName(Args args, const ScriptTarget& target, const acl::AclUser& user,
                              const ScriptAdmission& admission);
 
-// Returns the result of LoggedScriptName for the same call by `user`.
+// Returns `logged_name`, a result of LoggedScriptName, with its user replaced by `user`.
 std::string WithLoggedUser(std::string_view logged_name, const acl::AclUser& user);
 
 // Returns true if a result of LoggedScriptName names a script or function that is not stored, so that

@@ -72,11 +72,11 @@ keyspace::StripeSet StripesOf(const Command& command, Args args) {
   return stripes;
 }
 
-// Returns the entry's time, raised above the time that the previous script saw, and records it.
+// Returns `unix_us`, raised if needed above the TIME that the previous script saw, and records the result.
 // Only apply calls this, with all stripes held exclusively.
 int64_t ClaimUniqueTime(keyspace::Records& records, int64_t unix_us) {
   constexpr std::string_view kRecord = "script-time";
-  // A larger lead means that the wall clock was set back, and TIME follows the correction.
+  // If the recorded time is further ahead than this, the wall clock was set back, and TIME goes back with it.
   constexpr int64_t kLeadUsMax = 1'000'000;
   const keyspace::Records::Text last = records.Find(kRecord);
   int64_t last_us = 0;
@@ -207,7 +207,7 @@ bool ScriptHost::CheckAndRun(Args args, protocol::ReplyWriter& reply) {
 
 void ScriptHost::Run(const Command& command, Args args, protocol::ReplyWriter& reply) {
   const keyspace::AccessContext& access = ctx_.db.access();
-  // A message stays in memory until all subscribers have read it.
+  // PUBLISH counts as growth too, because a message stays in memory until all subscribers have read it.
   if (command.Is(kDenyOom) || command.Is(Special::kPublish)) {
     const keyspace::Db db(ctx_.keyspace, db_, access);
     if (!budget().Take({.growth = GrowthOfStoredArgs(command, args, db)}))
@@ -292,7 +292,7 @@ namespace {
 constexpr size_t kChannelBytesMax = 1024;
 constexpr SubscriptionKind kPublishedKinds[] = {SubscriptionKind::kChannel,
                                                 SubscriptionKind::kShardChannel};
-// The first byte of the counts, so that they are never empty while anybody subscribes.
+// Starts the encoded counts, so that they are never empty while anybody subscribes.
 constexpr char kAnySubscribers = '+';
 
 }  // namespace

@@ -104,7 +104,7 @@ class ScriptHost final : public script::Host {
   static void SetObserver(Observer observer);
 
  private:
-  // Returns the command, or null. If it was renamed, `args` gets its original name until the next call.
+  // Returns the command, or null. With renames, *args points to a translated copy that is valid until the next Find.
   const Command* Find(Args* args);
   // Returns the text of the refusal, or an empty string. Sets `denied` if a permission is missing.
   std::string Refusal(const Command& command, Args args, acl::Denied* denied);

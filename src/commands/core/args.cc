@@ -136,7 +136,7 @@ size_t ReplyBound::Bytes() const {
 
 bool ReplyBound::Admits(uint64_t bulks) {
   if (bulks <= kMaxReplyBytes / kMinBulkBytes) {
-    // Only scripts read limited replies, and each element takes this much of their memory.
+    // Only a script's replies have a size limit. Each element takes kElementGrowth bytes of the script's memory.
     return reply_.Fits(bulks * kElementGrowth);
   }
   reply_.Error(kReplyTooLarge);

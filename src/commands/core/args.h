@@ -73,7 +73,7 @@ std::optional<T> FindKeyword(std::string_view text, const Keyword<T> (&keywords)
 //
 // The parser keeps the first error, so the order of the calls is the order of the errors. Every
 // method stays safe after an error, but its result is then meaningless. Parsing needs no Context,
-// so a handler shares its parsing function with the other functions in its row (find_keys,
+// so a handler can share its parsing function with the callbacks of its CommandSpec (find_keys,
 // is_short). Keywords are given in lower case and match in any case. `args` must outlive the parser.
 class ArgParser {
  public:

@@ -15,8 +15,8 @@
 
 namespace kiwi::commands {
 
-// Valkey refuses a timeout that overflows when added to the Unix time. This limit does the same
-// without a clock.
+// Valkey refuses a timeout that overflows when added to the Unix time. This limit approximates that check
+// without reading a clock: 2^41 ms stands in for the current time.
 inline constexpr int64_t kTimeoutMsMax = INT64_MAX - (int64_t{1} << 41);
 inline constexpr std::string_view kTimeoutOutOfRange = "ERR timeout is out of range";
 
@@ -46,7 +46,7 @@ struct Blocking {
   // which to check it again, or 0 for never. May be null. The caller holds the stripes.
   int64_t (*recheck_ms)(Args args, const keyspace::Db& db) = nullptr;
   bool first_key_only = false;
-  bool needs_key = false;  // Fails when the key is deleted.
+  bool needs_key = false;  // The waiting call fails if its key is deleted.
 };
 
 }  // namespace kiwi::commands

@@ -131,9 +131,9 @@ Cost ExcessOf(const Command& command, Args args, const Db& db) {
   return CostFunctionOf(command) == MeteredCost ? Cost() : CostOfRepeatedKeys(command, args, db);
 }
 
-// The excess must fit, but the cost that is proportional to the keys may overdraw the budget. An
-// estimate may walk the keys, so none is made once the budget is overdrawn. `adjust` may lower the
-// estimates.
+// Charges a call's estimates to `budget`, and returns false if the call must be refused. CommandSpec::excess must fit,
+// but CommandSpec::cost may overdraw. Estimating may walk the keys, so an overdrawn budget refuses the call
+// without an estimate. `adjust` may lower each estimate.
 bool TakeEstimates(const Command& command, Args args, const Db& db, Budget& budget,
                    FunctionRef<Cost(Cost)> adjust) {
   const CostFunction cost = CostFunctionOf(command);
@@ -199,7 +199,7 @@ Cost CostOfIntersection(const Command& command, Args args, const Db& db) {
   return values.Storing(cost);
 }
 
-// Another source is read only if that is faster than looking up the members of the first one.
+// Each later source costs the less of reading it whole and looking up the first source's members in it.
 Cost CostOfDifference(const Command& command, Args args, const Db& db) {
   const NamedValues values(command, args, db);
   const std::span<const Object* const> sources = values.sources();

@@ -90,8 +90,8 @@ void RefuseOverBudget(Context& ctx);
 // For a call whose work is bounded by its arguments, by its reply (reads only), or by what it
 // removes.
 Cost NoCost(const Command& command, Args args, const keyspace::Db& db);
-// For a handler that calls Spend itself. A write needs this mark so that it is refused once the
-// budget is overdrawn.
+// For a handler that calls Spend itself. Unlike NoCost, it makes the call fail if the
+// budget is already overdrawn.
 Cost MeteredCost(const Command& command, Args args, const keyspace::Db& db);
 // For a call that reads all its keys completely, and may store all that it has read.
 Cost CostOfKeys(const Command& command, Args args, const keyspace::Db& db);
@@ -102,7 +102,7 @@ Cost CostOfDatabases(const Command& command, Args args, const keyspace::Db& db);
 
 // --- for CommandSpec::excess ---
 
-// Returns the work of reading keys for the third time and more often.
+// Returns the work of reading keys that the call names repeatedly. The first two reads of each key are free.
 Cost CostOfRepeatedKeys(const Command& command, Args args, const keyspace::Db& db);
 // Returns the cost of making the string at args[1] at least `end` bytes long.
 Cost CostOfStringTo(uint64_t end, Args args, const keyspace::Db& db);

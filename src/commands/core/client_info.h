@@ -18,8 +18,8 @@ enum class ClientPriority : uint8_t { kHigh, kNormal, kLow };
 // Returns "high", "normal" or "low".
 std::string_view ClientPriorityName(ClientPriority priority);
 
-// Selects which acknowledged writes a read must see (docs/decisions/017): all, all that are older than a
-// bound, or none.
+// Selects which acknowledged writes a read must see (docs/decisions/017): all (kLinearizable), those older than
+// max_staleness_ms (kBounded), or none (kAny).
 enum class ReadLevel : uint8_t { kLinearizable, kBounded, kAny };
 
 struct ReadConsistency {
@@ -80,7 +80,7 @@ struct ClientInfo {
   bool follows_redirects = false;  // Set by CLIENT CAPA REDIRECT.
   bool blocked = false;
   bool monitor = false;
-  bool synchronized = false;  // The replica has the data.
+  bool synchronized = false;  // The replica has finished its initial sync.
   uint64_t acknowledged = 0;  // The stream offset that a replica has acknowledged.
   bool tracking = false;      // CLIENT TRACKING
   bool tracks_prefixes = false;

@@ -11,7 +11,7 @@ namespace kiwi::commands {
 bool MergeSlots(const Command& command, Args args, int* slot) {
   thread_local std::vector<int> positions;
   positions.clear();
-  // The handler reports a syntax error.
+  // Malformed arguments pass here, because the handler reports the syntax error.
   if (!CommandTable::KeyPositions(command, args, &positions)) return true;
   for (const int i : positions) {
     const int key_slot = KeySlot(args[static_cast<size_t>(i)]);
@@ -30,7 +30,7 @@ bool ServesKeys(const keyspace::Keyspace& keyspace, const Command& command, Args
     return served(1);
   thread_local std::vector<int> positions;
   positions.clear();
-  // The handler reports a syntax error.
+  // Malformed arguments pass here, because the handler reports the syntax error.
   return !CommandTable::KeyPositions(command, args, &positions) ||
          std::ranges::all_of(positions, served);
 }

@@ -10,7 +10,7 @@ namespace kiwi::commands {
 inline constexpr int kNoSlot = -1;
 
 // Merges the hash slots of the call's keys into *slot, which starts as kNoSlot. Returns false if
-// that makes more than one slot.
+// the keys and *slot do not all name the same slot.
 bool MergeSlots(const Command& command, Args args, int* slot);
 
 // The reply to a command whose slot is being handed over and that cannot wait any longer.

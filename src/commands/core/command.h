@@ -170,11 +170,11 @@ struct Context {
   protocol::ReplyWriter& reply;       // Takes exactly one reply.
   uint64_t seed = 0;                  // For random choices. Writes get the seed of their log entry.
   SessionView* session = nullptr;     // Null for writes, which run without a connection.
-  ServerView* server = nullptr;       // null for writes
+  ServerView* server = nullptr;       // Null for writes.
   DeferredReply* deferred = nullptr;  // Null if nothing may be deferred.
   ScriptRun* script = nullptr;        // Set for kScript, and for the commands that a script calls.
-  // Set for the writes of a transaction and for all commands of a script. A read with a budget
-  // defers nothing.
+  // Set for the writes of a transaction and for all commands of a script. A read that has a budget
+  // never defers its reply.
   Budget* budget = nullptr;
 
   int64_t now_ms() const {
@@ -314,7 +314,7 @@ struct CommandTraits {
   std::span<const CommandSpec> subcommands = {};
   ChannelRange channels = {};
   std::string_view tips = {};  // Separated by spaces.
-  uint64_t feature_level = 1;  // The cluster's lowest level that allows it (feature_level.h).
+  uint64_t feature_level = 1;  // Lowest cluster level that allows the command (feature_level.h).
   Growth growth = nullptr;     // Defaults to GrowthOfArgs.
   const Blocking* blocking = nullptr;  // For kBlocking.
   NoOp no_op = {};                     // For kWrite. Without one, every call is logged.
@@ -330,7 +330,7 @@ struct CommandTraits {
   Redact redact = nullptr;  // Null if no argument is a secret.
   // Returns the error of a call that cluster mode forbids, or an empty string (cluster_mode.h).
   std::string_view (*cluster_mode_error)(Args) = nullptr;
-  // The cost that is proportional to the keys. Only transactions and scripts pay it. Defaults to
+  // Estimates the cost that grows with the size of the keys' values. Only transactions and scripts pay it. Defaults to
   // NoCost with kFast or kCheap, and otherwise to CostOfKeys.
   CostFunction cost = nullptr;
   // The cost beyond `cost`, which must always fit the budget. Defaults to none with NoCost or

@@ -67,8 +67,8 @@ class DeferredReply {
   // The bytes that all commands which share this object may still copy under their locks.
   size_t& copies_left() { return copies_left_; }
   // Writes pending parts into the buffer of the replies until it holds `enough` bytes. While
-  // pending() is true, the caller may empty the buffer and call again. Returns false if a Write
-  // did.
+  // pending() is true, the caller may empty the buffer and call again. Returns false if a Write returned
+  // false; the read must then run again.
   bool Run(std::string* buffer, size_t enough = std::string::npos);
 
  private:

@@ -19,9 +19,9 @@ constexpr bool kChecksKeys = false;
 constexpr bool kChecksKeys = true;
 #endif
 
-// Returns the keys that ACL checks for the call, or nullopt if its permission covers other keys too.
-// Scripts and internal commands call further handlers, which are checked. MIGRATE waits for the
-// log, and its thread may apply entries meanwhile.
+// Returns the only keys that the handler may touch (those that ACL checks), or nullopt if it may touch others too.
+// Scripts and internal commands are exempt because the handlers that they call are checked. MIGRATE is exempt
+// because its thread may apply other entries while it waits for the log.
 [[maybe_unused]] keyspace::DeclaredKeys::Keys CheckedKeys(const Command& command, Args args) {
   std::vector<KeyUse> uses;
   FindKeyUses(command, args, &uses);
@@ -74,7 +74,7 @@ keyspace::SlotWatch::Listener* WatchOf(keyspace::Keyspace& keyspace, const Comma
                                        const HandlerCall& call) {
   keyspace::SlotWatch::Listener* const watch = keyspace.slot_watch().listener();
   if (watch == nullptr || call.access.log_index == 0 || !command.Is(kWrite)) return nullptr;
-  // Only a held stripe keeps the listener alive.
+  // The listener may be destroyed while no stripe is held, so a call that locks none must not use it.
   return CommandTable::Stripes(command, call.args).empty() ? nullptr : watch;
 }
 
@@ -104,7 +104,7 @@ void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const Han
   if (fault::PoisonEnabled()) [[unlikely]]
     fault::RunPoison(call.args);
   keyspace::SlotWatch::Listener* const watch = WatchOf(keyspace, command, call);
-  // The target of a migration cannot repeat the choices of SPOP and of the removal of expired fields.
+  // The migration target cannot replay SPOP or field expiry with the same result, so record their effects for it.
   const bool notes_effects =
       watch != nullptr && (command.spec->group == Group::kSet || command.Is(kInternal));
   std::vector<std::vector<std::string>> effects;

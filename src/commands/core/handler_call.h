@@ -9,7 +9,7 @@
 
 namespace kiwi::commands {
 
-// The log may name a database that no longer exists.
+// Returns true if the database exists. A log entry may name one that no longer does.
 bool HasDatabase(const keyspace::Keyspace& keyspace, uint64_t index);
 
 // Fields without a comment are those of Context.

@@ -14,9 +14,9 @@
 
 namespace kiwi::commands {
 
-// These commands may wait, and so run on workers. They need data, which a removed node still has.
+// Flags of operator commands that may wait, and so run on workers. They need data, which even a removed node has.
 inline constexpr uint32_t kWithData = kAdmin | kNoScript | kNoAsyncLoading | kNoMulti | kStale;
-// These commands answer from memory.
+// Flags of operator commands that answer from memory without waiting.
 inline constexpr uint32_t kAtOnce = kLoading | kStale | kNoScript;
 
 inline constexpr std::string_view kReplicated = "Waits until the change is replicated";

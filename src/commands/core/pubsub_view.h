@@ -1,4 +1,4 @@
-// The interfaces of src/pubsub for the folders below it.
+// Interfaces to src/pubsub, for the lower layers that may not include it.
 #pragma once
 
 #include <cstddef>
@@ -45,8 +45,8 @@ class PubsubView {
   // which also reaches patterns, or kShardChannel.
   virtual uint64_t Publish(SubscriptionKind kind, std::string_view channel,
                            std::string_view message) = 0;
-  // Returns a number that stands for all messages that this node has sent so far, or 0 if it has no peers. A
-  // message in the log that names it is delivered after them on every node.
+  // Returns a marker for all messages that this node has published so far, or 0 if it has no peers. Every node
+  // delivers a logged message that carries the marker only after those messages.
   virtual uint64_t Barrier() = 0;
   // Returns the number that Publish would return, and sends nothing.
   virtual uint64_t Receivers(SubscriptionKind kind, std::string_view channel) const = 0;
@@ -58,7 +58,7 @@ class PubsubView {
 
 // --- PUBLISH and SPUBLISH in the log ---
 //
-// Messages usually bypass the log, but those of scripts go through it. A transaction that has both kinds logs all
+// Messages usually bypass the log, but those of scripts go through it. A transaction that publishes both ways logs all
 // of its messages, so that they keep their order.
 
 inline constexpr std::string_view kLoggedPublish = "_publish";

@@ -20,7 +20,7 @@ class KeyPattern {
   explicit KeyPattern(std::string_view glob, Budget* budget = nullptr);
 
   bool Matches(std::string_view text) const;
-  // Both judge the total work of all matches since Forget(). A slow pattern must not be matched
+  // slow() and hopeless() judge the matching work since Forget(). A slow pattern must not be matched
   // while a stripe is held, and a hopeless one ends the scan.
   bool slow() const { return excess_ > kSlowExcess; }
   bool hopeless() const { return excess_ > kHopelessExcess; }

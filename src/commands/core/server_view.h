@@ -94,8 +94,8 @@ struct SharedChange {
 };
 
 struct SharedOutcome {
-  // The write's RESP2 reply. Empty if the first shard has a different record of the user; this node then has that
-  // record too.
+  // The write's RESP2 reply. Empty if the first shard's record of the user differs from `user_digest`; this node has
+  // then caught up with that record.
   std::string reply;
   // The error for the client if the change is stored but has not reached all shards. Otherwise empty.
   std::string incomplete;
@@ -135,7 +135,7 @@ struct ServerView {
   const metrics::History* history = nullptr;
   stats::Services* monitoring = nullptr;
 
-  // For the lower folders, which may not include the implementations.
+  // Interfaces for the lower layers, which may not include the implementations.
   KeyspaceView* keyspace = nullptr;
   PubsubView* pubsub = nullptr;
   SharedView* shared = nullptr;  // Null if `sharding` is.

@@ -50,8 +50,8 @@ class SessionView {
 
   virtual bool authenticated() const = 0;
   virtual const acl::AclUser& user() const = 0;  // The default user before AUTH.
-  // Records a login attempt, which may delay the reply. Returns false if the login
-  // must fail.
+  // Records a login attempt, which may delay the reply. `right` says whether the password was correct. Returns false if
+  // the login must fail.
   virtual bool ThrottleLogin(bool right) { return right; }
   // Switches to `user`. The caller has verified the password.
   virtual void LogIn(std::shared_ptr<const acl::AclUser> user, std::string_view password) = 0;

@@ -14,13 +14,13 @@ namespace kiwi::commands {
 
 namespace {
 
-// How much of names and arguments an error text repeats.
+// The most bytes of a command name or of its arguments that an error message quotes.
 constexpr size_t kShownBytes = 128;
 
 constexpr size_t kMaxNameBytes = 23;
 
-// A name in lower case as three words, its length in the last byte: two names are equal when their
-// words are.
+// A lower-case name packed into three 64-bit words, with its length in the last byte, so that comparing
+// names takes three integer comparisons.
 using PackedName = std::array<uint64_t, 3>;
 
 uint64_t LoadUpTo8(const char* p, size_t n) {
@@ -40,8 +40,8 @@ uint64_t LoadUpTo8(const char* p, size_t n) {
   return word;
 }
 
-// Eight ASCII letters at once: a byte is an upper-case letter when adding what lacks to 'A' sets
-// its top bit and adding what lacks to '[' does not.
+// Converts eight ASCII bytes to lower case at once. A byte is an upper-case letter if adding 0x80 - 'A' sets
+// its top bit and adding 0x80 - '[' does not.
 uint64_t ToLower8(uint64_t word) {
   constexpr uint64_t kOnes = 0x0101010101010101ULL;
   const uint64_t low = word & (kOnes * 0x7f);
@@ -80,19 +80,19 @@ uint32_t CategoriesOf(Group group) {
   return 0;
 }
 
-// As printf's "%.*s" takes it: ends at a NUL or after `limit` bytes.
+// Cuts `text` at its first NUL or after `limit` bytes, like printf's "%.*s".
 std::string_view Shown(std::string_view text, size_t limit) {
   return text.substr(0, std::min(text.find('\0'), limit));
 }
 
-// The argument positions that `keys` stands for; false when argc is too small for them.
+// Sets *last to the position of the last key. Returns false if the call has too few arguments for `keys`.
 bool KeyBounds(const KeyRange& keys, size_t argc, int* last) {
   const int count = static_cast<int>(argc);
   *last = keys.last < 0 ? count + keys.last : keys.last;
   return keys.first < count && *last < count && *last >= keys.first;
 }
 
-// For kWritesIfStored: the first key is the source.
+// Returns true if a kWritesIfStored call names a key to store into, besides its source key.
 bool NamesTarget(const CommandSpec& spec, Args args) {
   std::vector<int> positions;
   spec.find_keys(args, &positions);
@@ -102,18 +102,18 @@ bool NamesTarget(const CommandSpec& spec, Args args) {
 
 }  // namespace
 
-// Open addressing over the packed names; a subcommand is found under its container's id.
+// An open-addressing hash table of packed names. A subcommand's key also includes its container's id.
 struct CommandTable::Impl {
   std::vector<Command> commands;
   std::deque<CommandSpec> specs;  // With their defaults resolved.
-  // Commands that run by other flags than clients see: as a read without the option that stores, or as a write that
-  // Redis does not flag so.
+  // Copies of commands with the flags that they really run with, which differ from those that COMMAND shows: a read for
+  // kWritesIfStored without a target, and a write for kLogged.
   std::deque<Command> variants;
   std::vector<const Command*> variants_by_id;
   std::vector<const Command*> by_id;
   std::vector<PackedName> names;  // by id
-  std::vector<uint16_t> parents;  // by id; kTopLevel for a command of its own
-  std::vector<uint16_t> slots;    // id, or kEmpty; a power of two, at most a quarter full
+  std::vector<uint16_t> parents;  // by id; kTopLevel if the command has no container
+  std::vector<uint16_t> slots;    // ids or kEmpty; size is a power of two, at most a quarter full
   uint64_t mask = 0;
 
   static constexpr uint16_t kTopLevel = 0xffff;
@@ -145,7 +145,7 @@ CommandTable::Impl::Impl() {
       }
     }
   }
-  for (Command& command : commands) {  // only now, when nothing moves any more
+  for (Command& command : commands) {  // Take pointers only after `commands` has stopped growing.
     Number(command);
     for (Command& sub : command.subcommands) {
       sub.parent = &command;
@@ -330,7 +330,7 @@ bool FindNumberedKeysAfterFirst(Args args, std::vector<int>* positions) {
 }
 
 uint64_t GrowthOfArgs(Args args) {
-  constexpr uint64_t kOverhead = 96;  // of a key, a field or a value, at most
+  constexpr uint64_t kOverhead = 96;  // Upper bound for one key, field or value.
   uint64_t bytes = kOverhead;
   for (const std::string_view arg : args.subspan(1)) bytes += arg.size() + kOverhead;
   return Allocated(bytes);

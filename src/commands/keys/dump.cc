@@ -118,7 +118,7 @@ bool MergeStream(const Stream& from, Stream& to, FunctionRef<void(size_t bytes)>
   return ordered;
 }
 
-// Only a string is written together with its expiry. Store sets that of the other types.
+// Of the Store functions below, only StoreString sets the key's expiry. Store() sets it for the other types.
 void StoreString(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms) {
   StringSet(db, key, value.elements.front(), at_ms);
 }
@@ -193,7 +193,7 @@ void NoteUse(Db& db, std::string_view key, const KeyUsage& use) {
   db.FindNoTouch(key)->NoteAccess(keyspace::Access(static_cast<uint32_t>(used_s), frequency));
 }
 
-// The three functions below end a piece once it takes `bytes_max` of memory.
+// The Split functions below start a new piece once the current one takes `bytes_max` of memory.
 void SplitString(keyspace::StringCursor& whole, size_t bytes_max, PieceSink sink) {
   for (bool more = true; more;) {
     std::string bytes;
@@ -272,7 +272,7 @@ std::function<std::string()> HoldForDump(const Db& db, const Object& object) {
     return [held] { return rdb::EncodeString(held->Bytes()); };
   }
   if (type == keyspace::Type::kStream) {
-    // The copy of a stream shares its data.
+    // Copying a stream is cheap, because the copy shares the original's data.
     return [stream = StreamOf(object), access = db.access()] {
       return rdb::EncodeStream(stream, access);
     };
@@ -283,7 +283,7 @@ std::function<std::string()> HoldForDump(const Db& db, const Object& object) {
 
 HeldPieces HoldForDumpInPieces(const Db& db, const Object& object) {
   const keyspace::Type type = object.type();
-  // The name of the key travels with each piece, so a long one makes them larger.
+  // Each piece is sent with the key's name, so a piece is at least as large as that name to bound the overhead.
   const size_t bytes_max = std::max<size_t>(256 << 10, object.key().size());
   if (type == keyspace::Type::kString && !keyspace::StringCursor::Can(object)) {
     return [value = rdb::EncodeValue(object, db.access()),
@@ -460,7 +460,7 @@ constexpr CommandSpec kDumpCommands[] = {
 
 void effects::Restore(const AppliedCommand& done, EffectWriter& out) {
   const Object* const object = done.object();
-  // A replica may not know a newer format, or may know only that of another vendor.
+  // Send the resulting value instead of a payload with a newer RDB version, which the replica may not understand.
   if (object == nullptr || rdb::PayloadVersion(done.args()[3]) > rdb::kVersion) {
     return State(done, out);
   }

@@ -35,8 +35,8 @@ struct KeyUsage {
 // value that has expired only deletes the key. The caller holds the key's stripe exclusively.
 void RestoreValue(keyspace::Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
                   const KeyUsage& use);
-// Works like RestoreValue, but appends to the key's value. Returns false if the two do not fit
-// together.
+// Works like RestoreValue, but appends to the key's value. Returns false if `value` has another type, or is a stream
+// piece that does not continue the stored stream.
 bool ExtendValue(keyspace::Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
                  const KeyUsage& use);
 

@@ -61,12 +61,12 @@ void RemoveExpired(Context& ctx) {
   ctx.reply.Integer(gone);
 }
 
-// A key stays if it has changed since the log index `since`, or if its slot is not served any more.
+// Deletes the keys, except those that have changed since the log index `since` or whose slot is no longer served.
 void DeleteUnchanged(Context& ctx, std::string_view since, Args keys) {
   uint64_t index = 0;
   if (!ParseUint64(since, &index)) return ctx.reply.Integer(0);
-  // Checks all keys before deleting any, because a deletion looks like a change to the keys that
-  // share its cell.
+  // Checks all keys before deleting any: ChangedSince tracks keys in shared hash cells, so deleting one key can make
+  // another look changed.
   std::vector<std::string_view> unchanged;
   keyspace::Prefetch prefetch(ctx.keyspace);
   for (const std::string_view key : keys) {

@@ -20,7 +20,7 @@ namespace {
 
 constexpr size_t kMaxStars = 1000;
 
-// Counts the stars that something follows. Consecutive stars count once.
+// Returns true if the pattern has more than kMaxStars stars, not counting a final one. Consecutive stars count once.
 bool TooManyStars(std::string_view glob) {
   if (glob.size() <= 2 * kMaxStars) return false;
   size_t stars = 0;

@@ -128,7 +128,7 @@ struct SortArgs {
     return (by && by->names_keys()) ||
            std::any_of(gets.begin(), gets.end(), [](const Pattern& p) { return p.names_keys(); });
   }
-  // Deferred work holds no locks and runs on one node only, so it can neither read nor write a key.
+  // Only a sort that touches no other key can be deferred, because deferred work holds no locks and runs on one node.
   bool may_defer() const { return target == 0 && gets.empty() && !reads_unnamed(); }
 };
 
@@ -208,7 +208,7 @@ class Sorter {
  public:
   Sorter(SortArgs args, const Object& object, bool for_script)
       : args_(std::move(args)), sorts_(!args_.unsorted) {
-    // A set has no order that could be stored, or that a script may rely on.
+    // A set's own order is not deterministic, so sort it anyway if the result is stored or goes to a script.
     if (!sorts_ && object.type() == Type::kSet && (args_.target != 0 || for_script)) {
       sorts_ = args_.alphabetic = true;
       args_.by.reset();
