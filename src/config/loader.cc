@@ -194,7 +194,7 @@ Status Loader::ReadIni(std::string_view text, const std::string& path) {
     seen[*option] = true;
     auto value = ParseValueText(row, entry.value, /*verbatim=*/false, values_[*option]);
     if (!value.ok()) {
-      // A secret whose line is indented by mistake continues the value above it.
+      // Also hide multi-line values: a secret on a line that was indented by mistake joins the value above it.
       const bool hidden = row.Has(kSecret) || entry.last_line != entry.line;
       return Refusal(fmt::format("{}: [{}] {} = {}: {}", where, entry.section, entry.key,
                                  hidden ? kHidden : entry.value, WhyWrong(row, value.status())));
@@ -309,7 +309,7 @@ void Loader::Store(size_t option, Value value, const std::string& source, std::s
   places_[option] = std::move(place);
 }
 
-// The last of `users` is new. It replaces a user of that name from another source, because CONFIG
+// Returns `users`, whose last line is new, without the lines that other sources gave for that user. They occur because
 // CONFIG REWRITE copies the users of all sources into the main file.
 Value Loader::WithoutOverriddenUser(const Value& users, const std::string& source) {
   const std::string name = FirstWord(users.words.back());

@@ -24,7 +24,7 @@ std::vector<std::string> Lines(std::string_view text) {
 // command line would stop the next start.
 bool IsRewritten(size_t option) { return option != IndexOf("rename-command"); }
 
-// Longer lists continue in indented lines.
+// The longest INI line to write. A longer list continues on indented lines.
 constexpr size_t kLineBytes = 196;
 
 // Returns the INI lines for "key = value".
@@ -55,7 +55,7 @@ std::vector<std::string> Spell(std::string_view key, const OptionSpec& row, cons
 // Changes to a file, by line number counted from 1.
 struct Edits {
   std::map<int, std::vector<std::string>> replaced;
-  std::map<int, std::vector<std::string>> added;  // After the line.
+  std::map<int, std::vector<std::string>> added;  // Inserted after the line.
   std::vector<bool> dropped;
 };
 

@@ -540,7 +540,7 @@ bool TakesSeveralWords(const OptionSpec& row) {
   return std::ranges::count(kTypes, row.type) != 0;
 }
 
-// The file for `user` lines is the aclfile.
+// kLines excludes `user`, because the option aclfile already reads users from a file.
 bool HasFileOption(const OptionSpec& row) {
   return row.Has(kSecret) && !row.Has(kNoEffect) && row.type != OptionType::kLines;
 }

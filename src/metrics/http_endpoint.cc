@@ -180,7 +180,7 @@ Status CannotServe(const HttpOptions& options, const char* reason) {
                                     " (metrics.bind, metrics.port)"};
 }
 
-// libmicrohttpd does not tell why it cannot bind, so it gets a listening socket, which it then owns.
+// Opens the listening socket, which libmicrohttpd then owns. Binding here gives an error reason, unlike the library.
 Result<int> ListenForHttp(const HttpOptions& options) {
   sockaddr_storage address =
       ToSocketAddress(options.bind, options.port).value_or(sockaddr_storage{});
@@ -246,7 +246,7 @@ struct HttpEndpoint::Impl {
   const std::vector<Route> routes;
   Clock* const clock;
   MHD_Daemon* daemon = nullptr;
-  std::thread resumer;  // libmicrohttpd has no timers.
+  std::thread resumer;  // Resumes delayed connections; libmicrohttpd has no timers.
   LoginThrottle logins;
 
   Mutex mu;
@@ -285,7 +285,7 @@ void HttpEndpoint::Impl::EvictIfFull() {
   if (open.size() < static_cast<size_t>(options.connections_max)) return;
   std::vector<Evictable> evictable(open.size());
   std::ranges::transform(open, evictable.begin(), &Client::AsEvictable);
-  // libmicrohttpd sees the end of the connection, and closes it.
+  // Only shut the socket down. libmicrohttpd then sees the end of the stream, and closes the connection.
   Client& client = *open[ChooseEvicted(evictable)];
   client.evicted = true;
   shutdown(client.fd, SHUT_RDWR);
@@ -325,7 +325,7 @@ std::optional<int> HttpEndpoint::Impl::Admit(MHD_Connection* connection, Audienc
   Client& client = *std::ranges::find(clients, connection, &Client::connection);
   if (!client.authorized) {
     client.authorized = Authorized(credentials, header != nullptr ? header : "");
-    // A request without credentials guesses nothing. Each browser begins with one.
+    // A request without credentials is not throttled: it is no guess, and every browser's first request has none.
     const int64_t now_ms = NowMs();
     const int64_t delay_ms =
         header != nullptr ? logins.Count(client.source, *client.authorized, now_ms) : 0;
@@ -411,7 +411,7 @@ Status HttpEndpoint::Start() {
   return {};
 }
 
-// libmicrohttpd cannot stop while a connection is suspended.
+// Joins the resumer first, which resumes all connections, because libmicrohttpd cannot stop while one is suspended.
 void HttpEndpoint::Stop() {
   {
     MutexLock lock(impl_->mu);

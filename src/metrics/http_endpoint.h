@@ -62,7 +62,7 @@ struct HttpOptions {
   int port = 0;                      // 0 picks a free port.
   Credentials credentials;           // Required if other machines can reach `bind`.
   int64_t requests_per_second = 50;  // Limits authorized requests. 0 for no limit.
-  bool behind_gateway = false;       // Another component listens there and calls AddClient.
+  bool behind_gateway = false;       // A TLS gateway listens instead, and calls AddClient.
   int connections_max = 32;
   int timeout_s = 2;  // Closes a connection that is idle for this long.
 };
@@ -98,7 +98,7 @@ class HttpEndpoint {
     kTools,
     // Browsers have a rate limit of their own, so that open pages cannot make a scrape fail.
     kBrowsers,
-    // Such a route needs no credentials and has no rate limit, so that strangers cannot make a probe
+    // For health probes: needs no credentials and has no rate limit, so that other clients cannot make a probe
     // fail. Its answer must be cheap and must tell no secret.
     kAnybody,
   };

@@ -88,7 +88,7 @@ bool IsHeader(std::string_view name, std::string_view value) {
          std::ranges::all_of(value, in_value);
 }
 
-// Returning less than was given makes libcurl end the request.
+// libcurl's write callback. Appends to `body`, and returns 0 to abort the request if the answer is too large.
 size_t KeepAnswer(char* bytes, size_t /*unit*/, size_t size, void* body) {
   std::string& kept = *static_cast<std::string*>(body);
   if (kept.size() + size > kOtlpAnswerBytesMax) return 0;
@@ -137,7 +137,7 @@ Result<std::unique_ptr<OtlpClient>> OtlpClient::Create(const OtlpTarget& target)
   curl_easy_setopt(easy, CURLOPT_USERAGENT, "kiwi");
   curl_easy_setopt(easy, CURLOPT_NOSIGNAL, 1L);
   curl_easy_setopt(easy, CURLOPT_TIMEOUT_MS, kOtlpTimeoutMs);
-  curl_easy_setopt(easy, CURLOPT_QUICK_EXIT, 1L);  // Giving up does not wait for a name server.
+  curl_easy_setopt(easy, CURLOPT_QUICK_EXIT, 1L);  // On abort, do not wait for a DNS lookup.
   curl_easy_setopt(easy, CURLOPT_WRITEFUNCTION, KeepAnswer);
   return client;
 }
@@ -209,7 +209,7 @@ using Json = nlohmann::json;
 constexpr int kOtlpStatusError = 2;
 constexpr size_t kAttributeBytesMax = 1024;
 
-// Integers of 64 bits are strings in this encoding.
+// Encodes attributes in OTLP's JSON form, in which 64-bit integers are strings.
 Json EncodeAttributes(const Span::Attributes& attributes) {
   Json list = Json::array();
   for (const auto& [name, value] : attributes) {
@@ -274,7 +274,7 @@ constexpr int64_t kExportIntervalMs = 200;
 constexpr int64_t kLastExportMs = 200;
 constexpr std::array<int64_t, 2> kRetryPausesMs = {500, 2000};
 
-// OTLP lists the answers after which a request may be repeated.
+// Returns true for no answer (0), and for the HTTP statuses that the OTLP specification lists as retryable.
 bool IsRetryable(long status) {
   return status == 0 || status == 429 || (status >= 502 && status <= 504);
 }

@@ -20,7 +20,7 @@ namespace kiwi::metrics {
 class OtlpClient;
 
 struct OtlpTarget {
-  std::string url;           // /v1/traces stands in for a missing path.
+  std::string url;           // The path defaults to /v1/traces.
   std::string headers;       // A secret, in the form of OTEL_EXPORTER_OTLP_HEADERS.
   std::string ca_cert_file;  // If empty, the system's authorities are trusted.
 };

@@ -8,7 +8,7 @@
 //   const NodeStatus status = GetStatus();
 //   rows.Gauge("term", {"kiwi_raft_term", "Current term."}, status.term);
 //
-// There is no other list of names, so nothing can be printed without a source. A report ignores the
+// The rows are the only list of statistics, so every name that is printed has a real value. A report ignores the
 // rows that were not asked for, but their arguments are still evaluated. Guard costly reads with
 // in_info() or in_metrics(): INFO must stay cheap, and a scrape must not wait for the keyspace.
 #pragma once
@@ -116,7 +116,7 @@ inline constexpr double kFromNs = 1e-9;
 
 // A family of Prometheus samples. docs/metrics.md lists all of them.
 struct Metric {
-  std::string_view name;  // kiwi_<subject>_<base unit>, and _total after a counter's.
+  std::string_view name;  // kiwi_<subject>_<base unit>; counters end in _total.
   std::string_view help;
   double scale = 1;  // Converts the row's value to the base unit.
 };
@@ -184,7 +184,7 @@ class Samples {
   const double scale_;
 };
 
-// Adds rows to a report, which must outlive this object. `name` is always that of an INFO field.
+// Adds rows to a report, which must outlive this object. A `name` parameter always names an INFO field.
 class Rows {
  public:
   using Getter = FunctionRef<void(Samples&)>;
@@ -198,7 +198,7 @@ class Rows {
 
   // Returns rows whose samples have a further label, and whose fields begin with `prefix`.
   Rows With(std::string_view label, const Value& value, std::string_view prefix = "") const;
-  // Returns rows that, unless `present` is true, name their families but show no values.
+  // Returns a copy. If `present` is false, the copy declares its metric families, but adds no samples or fields.
   Rows If(bool present) const;
 
   // --- INFO only ---

@@ -34,7 +34,7 @@ class ThreadBlocks {
 
   // Returns the calling thread's block, which is valid until the thread or this object ends.
   Block& Local() {
-    // Separate from the lease, whose destructor turns each thread-local access into a call.
+    // Cached outside Lease, because each access to a thread_local with a destructor costs a function call.
     thread_local constinit Held held;
     if (held.id != id_) [[unlikely]]
       held = {id_, Lease::OfThread().Take(shared_)};

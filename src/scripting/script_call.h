@@ -37,7 +37,7 @@ struct ScriptTarget {
 };
 ScriptTarget FindScript(Args args, keyspace::ScriptStore& scripts);
 
-// The decisions of admission that the commands of a script must obey. They depend on one node at
+// Decisions of the node that admitted the call, which the script's commands must obey. They depend on
 // that node's state at that moment, so the log carries them to the other nodes.
 struct ScriptAdmission {
   bool out_of_memory = false;    // Commands that may add memory fail until the script has written.

@@ -18,7 +18,7 @@
 
 namespace kiwi::stats {
 
-// SLOWLOG shows the first of the logs.
+// SLOWLOG shows only kSlow.
 enum class CommandLogKind : uint8_t { kSlow, kLargeRequest, kLargeReply };
 inline constexpr size_t kCommandLogKinds = 3;
 

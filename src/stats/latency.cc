@@ -89,7 +89,7 @@ std::string_view WhyWritesWait(raft::Node& node) {
 void StallWatch::Tick(int64_t unix_s) {
   const int64_t write_ns = node_->log_writer().TakeSlowestNs();
   if (latency_->Wants(write_ns)) {
-    // Redis's names for the same waits.
+    // Use Redis's AOF event names, which describe the same waits.
     const bool always = node_->log_writer().mode() == raft::FsyncMode::kAlways;
     latency_->Record(always ? "aof-fsync-always" : "aof-write", write_ns, unix_s);
   }

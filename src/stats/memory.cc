@@ -139,7 +139,7 @@ void MemoryStats(Context& ctx) {
   ctx.reply.Map(std::size(kMemoryStats) + 2);
   for (const auto& [name, field] : kMemoryStats) {
     const metrics::Value& value = report.Get(metrics::kInfoMemory, field);
-    if (name == "dataset.bytes") {  // Redis has the figures of keys at this position.
+    if (name == "dataset.bytes") {  // Redis lists the key statistics just before it.
       ctx.reply.Bulk("keys.count");
       ctx.reply.Integer(keys);
       ctx.reply.Bulk("keys.bytes-per-key");

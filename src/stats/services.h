@@ -29,7 +29,7 @@ class MemoryMonitor {
   keyspace::Keyspace& keyspace_;
   std::atomic<uint64_t> peak_bytes_{0};
   std::atomic<uint64_t> startup_bytes_{
-      0};  // Estimated by the first report, as all memory but the data.
+      0};  // Set by the first report to all memory except the dataset.
 };
 
 struct Services {

@@ -165,7 +165,7 @@ struct ScriptRun;     // scripting/script_call.h
 // Everything that a handler may use. Lives for one call.
 struct Context {
   Args args;
-  keyspace::Db& db;  // At the time of the command.
+  keyspace::Db& db;  // The selected database, at the command's time.
   keyspace::Keyspace& keyspace;
   protocol::ReplyWriter& reply;       // Takes exactly one reply.
   uint64_t seed = 0;                  // For random choices. Writes get the seed of their log entry.
@@ -333,7 +333,7 @@ struct CommandTraits {
   // Estimates the cost that grows with the size of the keys' values. Only transactions and scripts pay it. Defaults to
   // NoCost with kFast or kCheap, and otherwise to CostOfKeys.
   CostFunction cost = nullptr;
-  // The cost beyond `cost`, which must always fit the budget. Defaults to none with NoCost or
+  // Estimates the cost beyond `cost`. It must fit the budget even for a lone command. Defaults to none with NoCost or
   // MeteredCost, and otherwise to CostOfRepeatedKeys.
   CostFunction excess = nullptr;
   // Appends the positions of the arguments that name databases, for ACL, or kUnnamedKeys if the

@@ -29,7 +29,7 @@ inline std::optional<InnerCall> FindInnerCall(const Command& command, Args args)
   return FindWrappable(args.subspan(kOnceArgs));
 }
 
-// Returns the feature level that the call needs, including its inner call.
+// Returns the feature level that the call needs: for ONCE, the higher of its own and the inner command's.
 uint64_t FeatureLevelOf(const Command& command, Args args);
 
 // Returns the error for a call of ONCE that cannot run, or an empty string. The arity must have

@@ -138,7 +138,7 @@ bool Send(Context& ctx, const DumpedKey& key, bool replace, client::Client& targ
   return false;
 }
 
-// Deletes the local key unless it has changed since the log index, which *changed reports. Returns
+// Deletes the local key unless it has changed since the log index `since`. Sets *changed if it deleted nothing. Returns
 // false after replying with an error.
 bool Remove(Context& ctx, const std::string& key, const std::string& since, bool* changed) {
   const std::string_view args[] = {"_migrated", key, since};

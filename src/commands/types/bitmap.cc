@@ -323,7 +323,7 @@ void CombineBits(char* to, size_t size, std::span<std::string_view> sources,
   constexpr size_t kBlockBytes = 16 << 10;
   const bool singles_out = SinglesOutFirst(operation);
   const std::span<std::string_view> folded = sources.subspan(singles_out ? 1 : 0);
-  // The longest sources come first, so after the first that has ended, all have.
+  // Sort by descending length, so that each block's loop can stop at the first source that has ended.
   std::ranges::sort(folded, std::greater(), [](std::string_view source) { return source.size(); });
   std::string repeated;
   for (size_t at = 0; at < size; at += kBlockBytes) {
@@ -375,7 +375,7 @@ void Bitop(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(size));
 }
 
-// Replicas may know only the operations of Redis 7.0.
+// Sends replicas the result of ONE, DIFF, DIFF1 and ANDOR, because Redis 7.0 lacks these operations.
 void EffectOfBitop(const AppliedCommand& done, EffectWriter& out) {
   const bool is_new = FindKeyword(done.args()[1], kBitOperations) > BitOperation::kNot;
   is_new ? effects::Strings(done, out) : effects::AsSent(done, out);

@@ -49,7 +49,7 @@ int64_t NextTimeoutMs(ArgParser& parser);
 // Returns false after replying with an error if the timeout is malformed.
 bool TimeoutArg(Context& ctx, std::string_view text);
 
-// The keywords for the two ends of a collection. The value is true for the last end.
+// The keywords for the two ends of a collection. The value is true for the tail (RIGHT or MAX).
 using PopEnds = Keyword<bool>[2];
 
 // The arguments of LMPOP and ZMPOP: numkeys key... end [COUNT count].
@@ -85,7 +85,7 @@ struct RandomPicks {
 // `option` is "withvalues" or "withscores".
 RandomPicks ParseRandomPicks(ArgParser& parser, std::string_view option);
 
-// Distinct picks of less than 1/kFewOf of a collection are drawn one by one. More are selected in
+// If a call wants fewer than size / kFewOf distinct elements, they are drawn one by one. More are selected in
 // a pass over all elements.
 inline constexpr size_t kFewOf = 8;
 

@@ -13,8 +13,8 @@ namespace {
 
 using keyspace::Object;
 
-// A replica never expires a key by itself, so it would use a source key that the command treated as
-// missing.
+// Makes replicas delete the command's expired keys first. A replica never expires a key by itself, so it would
+// otherwise use a source key that the command treated as missing.
 void DeleteExpiredKeys(const Command& command, const AppliedCommand& done, EffectWriter& out) {
   std::vector<int> positions;
   if (!CommandTable::KeyPositions(command, done.args(), &positions)) return;

@@ -1,5 +1,5 @@
 // Translates an applied write into commands that have the same effect on a Redis replica
-// (replication/feed.h). The write itself may not: it can depend on the time and the random seed of
+// (replication/feed.h). Forwarding the write itself may not work: it can depend on the time and the random seed of
 // its log entry, or be unknown to Redis 7.0.
 #pragma once
 
@@ -32,7 +32,7 @@ class EffectList {
   size_t size() const { return size_; }
   size_t bytes() const { return bytes_.size(); }
   int first_db() const { return first_db_; }  // Must be selected before the commands.
-  int last_db() const { return last_db_; }    // Selected after them.
+  int last_db() const { return last_db_; }    // Left selected after the commands.
   // Returns the commands, wrapped in MULTI and EXEC if there are several.
   std::string Encode() const;
 
@@ -97,7 +97,7 @@ void Restore(const AppliedCommand& done, EffectWriter& out);
 
 // --- for handlers whose row has effects::AsNoted ---
 
-// Returns true if anybody follows the commands. Otherwise noting an effect does nothing.
+// Returns true if a replica feed or a slot migration collects effects. Otherwise NoteEffect does nothing.
 inline bool WantsEffects(const Context& ctx) {
   const keyspace::Cause* const cause = ctx.db.access().cause;
   return cause != nullptr && cause->effects != nullptr;

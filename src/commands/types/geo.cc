@@ -118,7 +118,7 @@ double Middle(uint64_t n, double max) {
   return std::clamp(middle, -max, max);
 }
 
-// A sorted set may hold scores that no place has. They convert as they do in Redis on x86-64.
+// Converts a score to geohash bits. ZADD may have stored any score; one out of range converts as in Redis on x86-64.
 uint64_t BitsOf(double score) {
   constexpr double kSignBit = 0x1p63;
   if (score >= -kSignBit && score < kSignBit) {
@@ -250,7 +250,7 @@ double Asin(Trigonometry how, double x) {
   return how == Trigonometry::kLibrary ? std::asin(x) : PortableAsin(x);
 }
 
-// The arcsine is precise only for small angles, so it measures from the nearer axis.
+// The portable form takes the arcsine of the angle to the nearer axis, since that is precise only for small angles.
 double Atan2(Trigonometry how, double y, double x) {
   if (how == Trigonometry::kLibrary) return std::atan2(y, x);
   const double length = std::sqrt(x * x + y * y);
@@ -357,8 +357,8 @@ std::optional<double> GeoArea::DistanceTo(const Place& place) const {
     return Encloses(vertices_, place) ? std::optional(exact_.To(place)) : std::nullopt;
   }
   if (trigonometry_ == Trigonometry::kLibrary) return DistanceTo(place, quick_, trigonometry_, 1);
-  // Measures exactly only what is not clearly outside. Near the antipode, one bit of a sine changes a
-  // distance by 1e-8 of itself.
+  // Rule out distant places with the faster C library first. The slack covers its error: near the antipode, one bit of
+  // a sine changes the distance by a factor of 1e-8.
   constexpr double kSlack = 1 + 1e-6;
   if (!DistanceTo(place, quick_, Trigonometry::kLibrary, kSlack)) return std::nullopt;
   return DistanceTo(place, exact_, trigonometry_, 1);
@@ -380,7 +380,7 @@ std::optional<double> GeoArea::DistanceTo(const Place& place, const DistanceFrom
   return distance_m > half_width_m_ * slack ? std::nullopt : std::optional(distance_m);
 }
 
-// In degrees of longitude, the side nearer to the pole is the wider one.
+// Returns the bounding box. Its width is measured on the side nearer to the pole, which spans more degrees.
 Cell::Edges GeoArea::edges() const {
   if (!vertices_.empty()) return BoundsOf(vertices_);
   const double north = Degrees(half_height_m_ / kEarthRadiusM);
@@ -394,7 +394,7 @@ Cell::Edges GeoArea::edges() const {
 
 // Estimates the greatest depth at which one cell and its neighbours cover the area.
 int GeoArea::Depth() const {
-  constexpr double kMapM = 20037726.37;  // half of its width
+  constexpr double kMapM = 20037726.37;  // Half the width of the Mercator map.
   const double reach_m =
       is_box_ ? std::sqrt(half_width_m_ * half_width_m_ + half_height_m_ * half_height_m_)
               : half_width_m_;
@@ -443,7 +443,7 @@ std::vector<Cell::Scores> GeoArea::Scores() const {
   return scores;
 }
 
-// Writes, and the reads of a script that writes, run on every node and have no session.
+// Picks kPortable for calls that run on every node, which have no session: writes, and the reads of a writing script.
 Trigonometry TrigonometryFor(const Context& ctx) {
   return ctx.session == nullptr ? Trigonometry::kPortable : Trigonometry::kLibrary;
 }

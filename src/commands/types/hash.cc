@@ -374,7 +374,7 @@ bool FieldsArg(Context& ctx, std::string_view count_error, Args* fields) {
   return parser.Check(ctx);
 }
 
-// Works like ExpireArg, but accepts 0 and refuses negative numbers.
+// Works like ExpireArg with `positive_only`, but also accepts 0.
 bool FieldTimeArg(Context& ctx, std::string_view text, ExpireUnit unit, std::string_view name,
                   int64_t* at_ms) {
   return ExpireArg(ctx, text, unit, /*positive_only=*/text != "0", name, at_ms);
@@ -547,7 +547,7 @@ void Hgetex(Context& ctx) {
   }
 }
 
-// A call can name a large field many times, so all values except the largest must fit the budget.
+// Returns the cost of copying all named values except the largest, since a call can name a large field many times.
 Cost ExcessOfHgetex(const Command&, Args args, const keyspace::Db& db) {
   const Object* const object = db.FindNoTouch(args[1]);
   if (object == nullptr || object->type() != Type::kHash) return {};
@@ -585,7 +585,7 @@ void SetExpiredFields(Context& ctx, Args pairs) {
 void SetFieldsWithTime(Context& ctx, Args pairs, int64_t at_ms) {
   HashWriter hash(ctx.db, ctx.args[1]);
   for (size_t i = 0; i < pairs.size(); i += 2) hash.Set(pairs[i], pairs[i + 1], at_ms);
-  // Servers that lack HSETEX can replicate as long as no field expires.
+  // Replicate as HSET while no field has an expiry, so that replicas without HSETEX keep working.
   if (at_ms == kNoExpiry || !ctx.db.FindNoTouch(ctx.args[1])->has_expiring_fields()) {
     NoteFields(ctx, "hset", {}, 0, pairs);
   } else if (at_ms == keyspace::kKeepExpiry) {
@@ -617,7 +617,7 @@ void Hsetex(Context& ctx) {
   ctx.reply.Integer(1);
 }
 
-// The leader's expiry cycle proposes this write. The keys may have changed since, or their slots may be leaving.
+// Proposed by the leader's expiry cycle. Checks each key again, since it may have changed or its slot may be moving.
 void RemoveExpiredFields(Context& ctx) {
   size_t left = kExpiredFieldsMax;
   for (const std::string_view key : ctx.args.subspan(1)) {

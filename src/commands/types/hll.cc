@@ -174,7 +174,7 @@ int64_t Estimate(const Histogram& histogram) {
   for (size_t value = kValueMax - 1; value > 0; --value) sum = (sum + histogram[value]) * 0.5;
   sum += kCount * Sigma(histogram[0] / kCount);
   const double estimate = kAlpha * kCount * kCount / sum;
-  // Only forged registers get here. The result is that of Redis.
+  // Only forged registers can overflow. Return what Redis returns for them.
   if (!(estimate < 0x1p63)) return std::numeric_limits<int64_t>::min();
   return std::llround(estimate);
 }

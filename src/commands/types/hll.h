@@ -32,7 +32,7 @@ struct HllRegister {
   int index;
   int value;
 };
-// Returns the register that an element affects, and the least value that it then has.
+// Returns the register that an element affects, and the value that the element raises it to.
 HllRegister HllRegisterOf(std::string_view element);
 
 // Checks only the header. The registers may still be malformed.

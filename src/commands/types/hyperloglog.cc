@@ -55,7 +55,7 @@ void Store(Context& ctx, std::string_view key, const Object* old, const HllWrite
               [&](char* to) { std::copy(bytes.begin(), bytes.end(), to); });
 }
 
-// Changes the value in place.
+// Adds the elements to a dense value in place. Returns true if any register was raised.
 bool AddToDense(Context& ctx, std::string_view value) {
   char* opened = nullptr;
   for (const std::string_view element : ctx.args.subspan(2)) {

@@ -29,13 +29,13 @@ using keyspace::StringScratch;
 using keyspace::Type;
 using protocol::ReplyWriter;
 
-// "last" means the RIGHT end.
+// The ends that a move pops from and pushes to: true for RIGHT, false for LEFT.
 struct MoveEnds {
   bool from_last = false;
   bool to_last = false;
 };
 
-// Calls write(list, reply). If there is `much` to do, defers the call with a snapshot of the list.
+// Calls write(list, reply). If `much` says that this is slow, defers the call with a snapshot of the list.
 template <typename Write>
 void ReplyFromList(Context& ctx, const keyspace::ListReader& list, bool much, size_t bytes,
                    Write write) {
@@ -315,7 +315,7 @@ void Lrange(Context& ctx) {
 struct PositionSearch {
   std::string text;
   bool reverse = false;
-  uint64_t rank = 1;          // The first match that counts.
+  uint64_t rank = 1;          // The match to start from, counted from 1.
   bool many = false;          // COUNT was given, so the reply is an array.
   uint64_t count = 1;         // 0 for all.
   uint64_t compared_max = 0;  // 0 for all.
@@ -425,7 +425,7 @@ void Blmpop(Context& ctx) {
   if (parser.Check(ctx) && TimeoutArg(ctx, ctx.args[1])) PopFromFirst(ctx, request);
 }
 
-// Only the source matters. The target is not checked while the source is missing.
+// Returns true if the source exists or the arguments are malformed. The target is not checked.
 bool ReadyToMove(Args args, const Db& db) {
   ArgParser parser(args, 3);
   if (parser.rest().size() > 1) ParseMoveEnds(parser);

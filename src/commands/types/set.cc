@@ -43,7 +43,7 @@ void Sadd(Context& ctx) {
   ctx.reply.Integer(added);
 }
 
-// SADD is a no-op if all members exist, and SREM if none does.
+// NoOp::answer for SADD (kThere is true: all members exist already) and SREM (kThere is false: none exists).
 template <bool kThere>
 bool ChangesNothing(Context& ctx) {
   const Object* const object = ctx.db.Find(ctx.args[1]);
@@ -439,7 +439,7 @@ uint64_t GrowthOfSetStore(Args args, const keyspace::Db* db) {
   uint64_t bytes = GrowthOfArgs(args.first(2));
   for (const std::string_view key : args.subspan(2)) {
     const Object* const object = db->FindNoTouch(key);
-    // The result may need more than packed integers.
+    // Add kMemberBytesMax per member, because a packed set of integers may need a larger encoding in the result.
     if (object != nullptr && object->type() == Type::kSet) {
       bytes += object->memory_bytes() + SetReader(*object).size() * kMemberBytesMax;
     }

@@ -98,7 +98,7 @@ std::vector<StreamId> ChooseTrimmed(Context& ctx, const Stream& stream, const St
   stream.groups().ForEach([&](const Cow<StreamGroup>& group) {
     if (spares_pending) range.to = std::min(range.to, group->last_id);
   });
-  // The window doubles, so the cost follows the entries that are visited, and not all pending ones.
+  // Scan in windows of doubling size, so that only the pending entries near the trimmed ones are visited.
   std::vector<StreamId> ids;
   for (range.limit = most; ids.size() < most; range.limit *= 2) {
     std::vector<StreamId> window;
@@ -184,7 +184,7 @@ std::optional<StreamId> FindMessage(const Context& ctx, const Stream& stream,
   return stream.producers()->Find(producer, message, ShownUnixMs(ctx, ctx.now_ms()));
 }
 
-// Removes more records than one write can add, so that the expired ones shrink.
+// Removes some expired IDMP records: more than one write can add, so that they cannot pile up.
 void RemoveExpiredRecords(const Context& ctx, Stream& stream) {
   constexpr size_t kRecordsPerWrite = 16;
   if (stream.producers() == nullptr || stream.producers()->record_count() == 0) return;
@@ -351,7 +351,7 @@ AddArgs ParseXadd(ArgParser& parser) {
       break;
     }
   }
-  // A whole id is allowed, because Redis replicates a new message in that form.
+  // An explicit "ms-seq" id is allowed with IDMP, because Redis replicates a new message in that form.
   parser.Require(options.producer.empty() || !options.any_seq,
                  "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs");
   CheckLimit(parser, options);
@@ -399,7 +399,7 @@ bool NextId(const Context& ctx, const AddArgs& options, StreamId last, StreamId*
   return *id > last;
 }
 
-// Refuses a trim that looks at groups once its transaction has used up its budget.
+// Returns false after replying with an error if the trim uses DELREF or ACKED and the budget is already overdrawn.
 bool AffordsTrim(Context& ctx, const AddArgs& options) {
   if (!options.regards_groups() || ctx.budget == nullptr || !ctx.budget->overdrawn()) return true;
   RefuseOverBudget(ctx);
@@ -411,13 +411,13 @@ StreamRemoval PlanTrimOf(Context& ctx, const Stream& stream, const AddArgs& opti
                   options.policy.value_or(ReferencePolicy::kKeep));
 }
 
-// A trim that regards groups may visit all pending entries.
+// Returns true unless the call trims with DELREF or ACKED, which may visit all pending entries and so is not short.
 bool XaddIgnoresGroups(Args args) {
   ArgParser parser(args, 2);
   return !ParseXadd(parser).regards_groups();
 }
 
-// Adds an entry and trims the stream. An approximate trim removes other entries on a replica, so
+// Adds an entry and trims the stream. An approximate trim could remove different entries on a replica, so
 // the effect names the exact length that remains.
 void AddEntry(Context& ctx, const AddArgs& options, StreamId id, Args fields) {
   StreamWriter stream(ctx.db, ctx.args[1]);

@@ -242,8 +242,8 @@ void Xnack(Context& ctx) {
       Spend(ctx.budget, CostOfPending({}, group.pending().Find(id) == nullptr));
       PendingEntry& entry = group.Release(id);
       entry.deliveries = DeliveriesAfter(nack, entry.deliveries);
-      // A replica may lack XNACK, so there the consumer with the empty name gets the entry. For a
-      // deleted entry, XCLAIM would acknowledge it instead.
+      // A replica may lack XNACK, so send an XCLAIM for a consumer with an empty name. Skip a
+      // deleted entry, because XCLAIM would acknowledge it.
       if (!WantsEffects(ctx) || StreamLookup(*stream).Find(id) == nullptr) continue;
       NoteEffect(ctx, "xclaim", ctx.args[1], group.name, "", "0", StreamIdText(id), "TIME", "0",
                  "RETRYCOUNT", std::to_string(entry.deliveries), "FORCE", "JUSTID");
@@ -288,7 +288,7 @@ bool ParseClaim(Context& ctx, ClaimArgs* claim) {
       parser.Reject("ERR Unrecognized XCLAIM option '" + std::string(UpToNul(parser.Peek())) + "'");
     }
   }
-  // A client's clock may be ahead of the cluster's.
+  // Replace an invalid time by now, rather than fail: a client's clock may be ahead of the cluster's.
   if (claim->delivered_ms < 0 || claim->delivered_ms > now_ms) claim->delivered_ms = now_ms;
   return parser.Check(ctx);
 }

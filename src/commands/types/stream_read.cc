@@ -74,7 +74,7 @@ void ParseStreams(ArgParser& parser, ReadArgs* read) {
   read->ids = rest.subspan(rest.size() / 2);
   parser.Require(!read->grouped || read->group.data() != nullptr,
                  "ERR Missing GROUP option for XREADGROUP");
-  // Each mention of a key scans its pending entries, also in the probes that no budget limits.
+  // Refuse repeated keys: each one scans its pending entries again, even in readiness checks, which have no budget.
   if (read->claim_idle_ms) {
     const std::unordered_set<std::string_view, StringHash> distinct(read->keys.begin(),
                                                                     read->keys.end());
@@ -184,8 +184,8 @@ int64_t IdleMs(const Db& db, const PendingEntry& entry) {
   return std::max<int64_t>(db.display_ms() - entry.delivered_ms, 0);
 }
 
-// Visits the entries that CLAIM may take until `visit` returns false: the released ones in their
-// turn, and then the idle ones by id. Skips entries that were deleted from the stream.
+// Visits the entries that CLAIM may take until `visit` returns false: the released ones in order of
+// release, and then the idle ones by id. Skips entries that were deleted from the stream.
 void VisitClaimable(const ReadArgs& read, const Db& db, const Stream& stream,
                     FunctionRef<bool(const PendingEntry&)> visit) {
   if (!read.claim_idle_ms) return;
@@ -244,7 +244,7 @@ bool IsReady(Args args, const Db& db) {
   return false;
 }
 
-// An entry that CLAIM has taken, with the figures from before that delivery.
+// An entry that CLAIM has taken, with its idle time and delivery count from before the claim.
 struct ClaimedEntry {
   StreamId id;
   int64_t idle_ms = 0;
@@ -407,7 +407,7 @@ bool FindIds(Context& ctx, const ReadArgs& read, std::vector<StreamId>* ids) {
   return error.empty();
 }
 
-// A consumer that polls costs at most one log entry a second while there are no entries for it.
+// Answers an XREADGROUP that has nothing to do without the log, so idle polling costs at most one entry a second.
 bool ReadsNothing(Context& ctx) {
   const ReadArgs read = ParseRead(ctx.args, /*grouped=*/true);
   std::vector<StreamId> ids;
@@ -451,7 +451,7 @@ void Read(Context& ctx) {
   }
 }
 
-// A new entry serves all clients that wait in XREAD.
+// Blocking::servable for XREAD: one new entry serves all waiting clients.
 size_t AllReaders(const Object& /*stream*/, std::string_view /*queue*/) {
   return Blocking::kAllClients;
 }
@@ -466,7 +466,7 @@ std::string QueueOfGroup(Args args) {
   return (read.claim_idle_ms ? kClaimingQueue : kPlainQueue) + std::string(read.group);
 }
 
-// An entry serves one client of a queue. The next client gets what that one leaves.
+// Blocking::servable for XREADGROUP. Wakes one client at a time, since each may take all available entries.
 size_t GroupReaders(const Object& object, std::string_view queue) {
   const Stream& stream = StreamOf(object);
   const StreamGroup* const group = stream.FindGroup(queue.substr(1));
@@ -503,7 +503,7 @@ uint64_t LastId(const Object& stream) {
   return id.ms * 0x9e3779b97f4a7c15ULL + id.seq;
 }
 
-// Replaces each "$" of XREAD by the stream's present last id, so that later attempts mean the same.
+// Replaces each "$" of XREAD by the stream's current last id, so that retries wait for entries after that same id.
 std::vector<std::string> WithConcreteStreamIds(Args args, const Db& db) {
   std::vector<std::string> concrete(args.begin(), args.end());
   const ReadArgs read = ParseRead(args, /*grouped=*/false);

@@ -32,8 +32,8 @@ using protocol::ReplyWriter;
 
 // --- whole values ---
 
-// Replies with the value or null. Returns false if the key holds another type, or if ReplyString
-// does.
+// Replies with the value or null. Returns false if the key holds another type, or if the read must run again on a
+// worker (see ReplyString).
 bool ReplyGet(Context& ctx, std::string_view key, const Object** object) {
   if (!FindOfType(ctx, key, Type::kString, object)) return false;
   if (*object == nullptr) {
@@ -183,12 +183,12 @@ void Set(Context& ctx) {
 
 bool HasCondition(Args args) { return args.size() > 3 && SetOptions(args).must_exist.has_value(); }
 
-// A digest takes time in proportion to the stored string.
+// Returns false for IFDEQ and IFDNE, which hash the whole stored string and so are too slow for a net loop.
 bool SetNeedsNoDigest(Args args) {
   return args.size() < 5 || !SetOptions(args).comparison.value_or(Comparison()).of_digest;
 }
 
-// As in Redis, ACL checks the word GET even in a malformed call.
+// Returns the key flags of SET. As in Redis, the option GET needs read permission even in a malformed call.
 uint16_t KeyFlagsOfSet(Args args) {
   const char* const operand = SetOptions(args).operand.data();
   const bool gets =
@@ -389,7 +389,7 @@ bool FindMsetexKeys(Args args, std::vector<int>* positions) {
   return parser.ok();
 }
 
-// The memory of the old value is freed.
+// Returns the growth of SET: the new value, minus the old one that it frees.
 uint64_t GrowthOfSet(Args args, const keyspace::Db* db) {
   const uint64_t added = GrowthOfArgs(args);
   const Object* const old = db == nullptr ? nullptr : db->FindNoTouch(args[1]);

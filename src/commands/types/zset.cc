@@ -115,7 +115,7 @@ RankRange RangeSpec::In(const ZsetReader& set, bool reverse) const {
   const auto count_below = [&](const Bound& bound, bool and_equal) {
     if (kind_ == RangeKind::kScore) return set.CountBelow(bound.score, and_equal);
     if (bound.infinity != 0) return bound.infinity < 0 ? size_t{0} : set.size();
-    // Searches by rank alone. If the scores differ, the members are not in lexical order, and the
+    // Binary search by rank, not through the tree: if the scores differ, the members are not in lexical order, and the
     // result must still not depend on the layout of the tree.
     size_t begin = 0;
     size_t end = set.size();
@@ -231,7 +231,7 @@ bool ZaddChangesNothing(Context& ctx) {
   return !ZaddArgs(ctx, &options, &items) || AddsNothing(ctx, options, items);
 }
 
-// A ZADD without options is rarely a no-op, so checking would not pay.
+// NoOp::possible for ZADD. Without options it is rarely a no-op, so the check would not pay off.
 bool HasOption(Args args) {
   ArgParser parser(args, 2);
   ParseAddOptions(parser);
@@ -258,7 +258,7 @@ void Zrem(Context& ctx) {
   ctx.reply.Integer(removed);
 }
 
-// Returns the ranks to remove. If the range is empty, it has replied with 0 or with an error.
+// Returns the ranks to remove. Returns an empty range after replying with 0 or with an error.
 template <RangeKind kKind>
 RankRange RangeToRemove(Context& ctx) {
   RangeSpec spec;
@@ -500,7 +500,7 @@ void Zscan(Context& ctx) {
   if (!FindZset(ctx, &object)) return;
   if (object == nullptr) return ReplyScan(ctx, 0, {});
   if (!ParseScanOptions(ctx, 3, Scanned::kZset, &options)) return;
-  // A larger count would delay writes. The client continues with the cursor.
+  // Cap COUNT, because a longer scan would delay writes. The client continues with the cursor.
   const size_t count = std::min(options.count, kMaxStepsAtOnce);
   const ZsetReader set(*object);
   ScanReply scan(ctx.reply);

@@ -238,7 +238,7 @@ void StoreZsetResult(Context& ctx) {
   StoreMembers(ctx, ctx.args[1], items);
 }
 
-// Replicas may not know AGGREGATE COUNT.
+// With AGGREGATE COUNT, sends replicas the resulting value, because they may not know that option.
 void EffectOfCombining(const AppliedCommand& done, EffectWriter& out) {
   ArgParser parser(done.args(), 2);
   CombineOptions options;
