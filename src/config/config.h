@@ -39,7 +39,7 @@ struct SetError {
 class Config {
  public:
   using NameValues = std::span<const std::pair<std::string_view, std::string_view>>;
-  // Runs on the thread that calls Set, with the new values in place, and never concurrently with another one. An error
+  // Runs on the thread that calls Set, with the new values in place. Listeners never run concurrently. An error
   // refuses the change, and its message goes to the client. A listener may read the configuration but not set it.
   using Listener = std::function<Status(const Config&)>;
 

@@ -540,7 +540,7 @@ bool TakesSeveralWords(const OptionSpec& row) {
   return std::ranges::count(kTypes, row.type) != 0;
 }
 
-// kLines excludes `user`, because the option aclfile already reads users from a file.
+// A kLines secret (`user`) gets no NAME-file option, because aclfile already reads users from a file.
 bool HasFileOption(const OptionSpec& row) {
   return row.Has(kSecret) && !row.Has(kNoEffect) && row.type != OptionType::kLines;
 }

@@ -83,7 +83,7 @@ class StallWatch {
   const bool has_peers_;
   int64_t slowest_ns_ = 0;  // The slowest write of the log since the last warning.
   LogLimiter slow_warnings_{60'000};
-  LogLimiter stall_warnings_{5'000};  // Separate, so slow-write warnings hide no stall.
+  LogLimiter stall_warnings_{5'000};  // Separate, so that slow writes cannot hide a stall.
   std::string_view queue_cause_;      // Empty unless writes waited at the last tick.
   int64_t queue_since_ns_ = 0;        // When that cause began.
   LogLimiter queue_warnings_{5'000};

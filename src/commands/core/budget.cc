@@ -199,7 +199,7 @@ Cost CostOfIntersection(const Command& command, Args args, const Db& db) {
   return values.Storing(cost);
 }
 
-// Each later source costs the less of reading it whole and looking up the first source's members in it.
+// For each later source, the handler either reads it whole or looks up the first source's members, whichever is faster.
 Cost CostOfDifference(const Command& command, Args args, const Db& db) {
   const NamedValues values(command, args, db);
   const std::span<const Object* const> sources = values.sources();

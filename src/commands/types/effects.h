@@ -86,7 +86,7 @@ void AsNoted(const AppliedCommand& done, EffectWriter& out);
 void State(const AppliedCommand& done, EffectWriter& out);
 void Delete(const AppliedCommand& done, EffectWriter& out);
 void Expiry(const AppliedCommand& done, EffectWriter& out);  // The key is args[1].
-// Sends SET or DEL for each changed key, which holds a string or nothing.
+// Sends SET or UNLINK for each changed key, which holds a string or nothing.
 void Strings(const AppliedCommand& done, EffectWriter& out);
 // Sends all function libraries.
 void Functions(const AppliedCommand& done, EffectWriter& out);

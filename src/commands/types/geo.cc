@@ -358,7 +358,7 @@ std::optional<double> GeoArea::DistanceTo(const Place& place) const {
   }
   if (trigonometry_ == Trigonometry::kLibrary) return DistanceTo(place, quick_, trigonometry_, 1);
   // Rule out distant places with the faster C library first. The slack covers its error: near the antipode, one bit of
-  // a sine changes the distance by a factor of 1e-8.
+  // a sine causes a relative error of 1e-8 in the distance.
   constexpr double kSlack = 1 + 1e-6;
   if (!DistanceTo(place, quick_, Trigonometry::kLibrary, kSlack)) return std::nullopt;
   return DistanceTo(place, exact_, trigonometry_, 1);

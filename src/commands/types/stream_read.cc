@@ -407,7 +407,7 @@ bool FindIds(Context& ctx, const ReadArgs& read, std::vector<StreamId>* ids) {
   return error.empty();
 }
 
-// Answers an XREADGROUP that has nothing to do without the log, so idle polling costs at most one entry a second.
+// Answers an XREADGROUP like a read if it has nothing to do, so idle polling costs at most one log entry a second.
 bool ReadsNothing(Context& ctx) {
   const ReadArgs read = ParseRead(ctx.args, /*grouped=*/true);
   std::vector<StreamId> ids;
