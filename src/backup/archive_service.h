@@ -22,14 +22,14 @@ struct ArchivePiece {
   std::string frame;       // See backup/frame.h. Empty if there is nothing to send.
 };
 
-// The class is thread-safe. Only the two getters may run on a thread that must not wait for the disk.
+// Thread-safe. Only last_backup_unix_s() and lag_entries() may be called on a thread that must not wait for the disk.
 class ArchiveService {
  public:
   // The arguments must outlive the service. Create it before the node starts and can compact its log.
   ArchiveService(request::Engine* engine, Clock* clock);
 
-  // Fetch and Mark record that the archive reaches `index`, so that compaction keeps the later entries for a while. Fetch
-  // also returns the first of them. Both return kConfig if this node does not continue that archive.
+  // Fetch and Mark record that the archive reaches `index`, so that compaction keeps the later entries for a while.
+  // Fetch also returns the next entries. Both return kConfig if the archive is not from this node's log history.
   Result<ArchivePiece> Fetch(uint64_t generation, raft::LogIndex index) KIWI_EXCLUDES(mu_);
   Status Mark(uint64_t generation, raft::LogIndex index) KIWI_EXCLUDES(mu_);
   Status Forget() KIWI_EXCLUDES(mu_);

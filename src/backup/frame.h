@@ -18,8 +18,8 @@ namespace kiwi::backup {
 
 using Keys = std::shared_ptr<const storage::Keyring>;
 
-// Returns the entry's time, which reveals no data. It tells entries with the same index and term apart, which a
-// generation can produce after all its disks were rolled back.
+// Returns the entry's timestamp, which is safe to store unencrypted. It distinguishes two entries with the same index
+// and term, which can occur after all disks of a cluster were rolled back.
 uint64_t Fingerprint(const raft::Entry& entry);
 inline constexpr uint64_t kUnknownFingerprint = 0;
 

@@ -12,8 +12,8 @@
 namespace kiwi::backup {
 namespace {
 
-// Returns the last entry that a rotation may drop. Writes wait while it copies the later ones, so it limits
-// the bytes that it keeps for an archiver.
+// Returns the last log index that a rotation may drop. Writes wait while the rotation copies the later entries, so
+// entries are kept for an archiver only if they fit in kKeptBytesMax.
 raft::LogIndex LastDroppableIndex(request::Engine& engine) {
   constexpr uint64_t kKeptBytesMax = 64 << 20;
   const raft::LogIndex hold = engine.node().persister().ArchiverHold();

@@ -41,8 +41,8 @@ class KeyRotation {
   std::atomic<bool> running_{false};
 };
 
-// Finds out whether the key source could start this node again, while the node still holds its keys and can rotate
-// away from them. It has a thread of its own, because a key command may hang.
+// Checks periodically that the key source still has the keys that a restart needs, so that an operator can rotate while
+// the node holds the lost keys in memory. It has a thread of its own, because a key command may hang.
 //
 // One thread calls Start and Stop. Any thread may call fault().
 class KeyWatch {

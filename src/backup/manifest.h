@@ -55,7 +55,7 @@ struct Manifest {
 
   // Returns the gaps after the oldest backup.
   std::vector<Gap> Gaps() const;
-  // Returns true if the newest backup and the entries after it reach last_index.
+  // Returns true if there is a backup, and no gap between the newest backup and last_index.
   bool Restorable() const;
   // Returns true if the log files ascend without overlapping, and end by last_index.
   bool Valid() const;

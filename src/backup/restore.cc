@@ -45,7 +45,7 @@ Result<std::optional<Commands>> ReadCommands(const raft::Entry& entry) {
   return std::optional(std::move(commands));
 }
 
-// Returns the records that the entries after `index` void.
+// Returns the positions of the records that are voided (marked to be skipped) by entries after `index`.
 std::vector<raft::RecordPosition> FindVoided(const Reader& archive, raft::LogIndex index) {
   std::vector<raft::RecordPosition> voided;
   // The replay reports damage itself, if it comes that far.
@@ -126,7 +126,7 @@ class Replayer {
     return {};
   }
 
-  // Keys have aged between the last write and the target.
+  // Advances the restored clock to the target, because keys keep aging after the last write.
   void RunClockTo(int64_t now_ms) { host_.clock.now_ms = std::max(host_.clock.now_ms, now_ms); }
 
   Status SkipFromTarget(std::string_view records) {
@@ -154,7 +154,7 @@ class Replayer {
 
   const Target& target_;
   const uint64_t feature_level_;
-  // The newest backup may be ahead of the stored entries. If it is unusable, a replay that ends earlier must fail.
+  // Index of the newest backup. A replay from an older backup must reach it, or the restore would silently lose writes.
   const raft::LogIndex end_min_;
   keyspace::Keyspace& keyspace_;
   datadir::CheckpointHost& host_;
@@ -236,7 +236,7 @@ Status Image::LoadArchive(const RestoreSource& source, const Keys& keys, uint64_
   keyspace::Checkpointer checkpointer(keyspace_.get(), unused.get());
   KIWI_RETURN_IF_ERROR(
       Replayer(reader, source.until, feature_level, keyspace_.get(), &checkpointer, &host_).Run());
-  // Two restores to the same point may begin with different backups.
+  // Name the image after the restored point, because two restores to that point may begin with different backups.
   name_ =
       fmt::format("{} {}:{} {}", host_.meta.membership.generation, host_.meta.index,
                   source.until.position ? source.until.position->record : 0, host_.clock.now_ms);
@@ -275,7 +275,7 @@ void Image::ForgetShard() {
 void Image::MakeClone() {
   DropSlots([this](uint16_t slot) { return keyspace_->slots().hides(slot); });
   ForgetShard();
-  // Nodes that have restored the same data recognise that by the generation.
+  // Derive the generation from the data, so that nodes can tell whether they have restored the same data.
   host_.meta.membership.cluster_id = 0;
   host_.meta.membership.generation = Checksum64(name_);
 }

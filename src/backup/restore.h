@@ -32,11 +32,11 @@ class Image {
   keyspace::Keyspace& keyspace() const { return *keyspace_; }
   // The membership is that of the cluster from which the data come.
   const datadir::CheckpointHost& host() const { return host_; }
-  // Returns a text that is equal for two sources only if they give the same data.
+  // Returns an identifier of the restored data. Two images with the same name hold the same data.
   const std::string& name() const { return name_; }
   // Returns the time at which the source had these data.
   int64_t unix_ms() const { return unix_ms_; }
-  // Returns a database as of that time.
+  // Returns a database whose clock is set to the restored point.
   keyspace::Db db(int index) const;
 
   // Deletes all keys of the slots for which `drops` returns true.

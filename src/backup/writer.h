@@ -26,7 +26,7 @@ class Writer {
   // generation that has ended.
   Status Follow(const raft::Membership& group);
   // Lets the next frame begin after `index`. Call this for a new archive, and to leave a gap.
-  // A power cut may still take that entry from the cluster, so only the next frame or backup stores it.
+  // The position is stored only with the next frame or backup, because a power cut may still undo entry `index`.
   void ContinueAt(raft::LogIndex index);
   // Stores a result of EncodeFrame. Returns kConfig unless it continues the history of the archive.
   Status Append(std::string_view bytes);
@@ -48,7 +48,7 @@ class Writer {
   std::unique_ptr<storage::Files> files_;
   std::unique_ptr<storage::DirectoryLock> lock_;
   Manifest manifest_;
-  // If this is null, the next frame begins a new file. So no frame follows the remains of a crash.
+  // The open log file, or null if the next frame begins a new file. Null at first, so no frame follows a torn write.
   std::unique_ptr<storage::FileWriter> log_;
 };
 

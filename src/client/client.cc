@@ -41,7 +41,7 @@ Value Convert(const redisReply& reply) {
   return value;
 }
 
-// A server that does not know AUTH quotes its arguments in the error, shortened and without line breaks.
+// Returns true if the error quotes `argument`. A server without AUTH does so, shortened and without line breaks.
 bool EchoesArgument(const Value& reply, std::string_view argument) {
   const size_t size = std::min<size_t>(argument.find_first_of(std::string_view("\r\n\0", 3)), 16);
   return reply.error_code() == "ERR" &&

@@ -45,7 +45,7 @@ struct Value {
 inline std::string_view ErrorCode(std::string_view error) {
   return error.substr(0, error.find(' '));
 }
-// Returns true for an error that passes by itself: LOADING, TRYAGAIN or BUSY. The command had no effect.
+// Returns true for a temporary error: LOADING, TRYAGAIN or BUSY. The command had no effect.
 bool IsTransientError(const Value& reply);
 
 // Appends a command as RESP.
@@ -75,20 +75,20 @@ class Client {
   Result<Value> Command(const std::vector<std::string>& args);
   // Sends all commands before it reads their replies.
   Result<std::vector<Value>> Commands(const std::vector<std::vector<std::string>>& commands);
-  // Applies to later replies.
+  // Sets how long later calls wait for the server.
   void SetTimeout(int64_t timeout_ms);
 
   // The methods below serve callers that encode commands themselves, or wait for several sockets.
 
   // Returns the socket, which callers may poll but neither read nor write.
   int fd() const;
-  // Sends all bytes, and waits for room.
+  // Sends all bytes, blocking while the socket's buffer is full.
   Status Write(std::string_view bytes);
   // Accepts as many bytes as it can without blocking, and returns their number. While has_unsent(),
   // call it again whenever fd() is writable, with no pieces if there is nothing new.
   Result<size_t> WriteSome(std::span<const iovec> pieces);
   bool has_unsent() const { return !unsent_.empty(); }
-  // Returns bytes that have arrived, 0 at the end of the input, or nullopt if it would have to wait.
+  // Reads into `out`. Returns the number of bytes, 0 at the end of the input, or nullopt if the read would block.
   // Poll fd() only after nullopt, because a TLS session may hold further bytes.
   Result<std::optional<size_t>> ReadSome(char* out, size_t size);
   // Appends the complete replies without waiting. Polling fd() tells when there is more.

@@ -49,8 +49,8 @@ class ArchiveSource {
   Result<Value> Connect();
 
   // Returns the reply to RAFT.ARCHIVE FETCH, which says "compacted" only if no reachable member has the entries.
-  // The source must be connected, and disconnects after an error or a change of the leader. Returns kConfig if the
-  // cluster does not continue the archive, and kInvalidArgument if it refuses the command.
+  // Requires connected(), and disconnects after an error or a change of leader. Returns kConfig if the archive is
+  // not from the cluster's log history, and kInvalidArgument if the cluster refuses the command.
   Result<Value> Fetch(uint64_t generation, uint64_t index);
 
  private:
@@ -83,7 +83,7 @@ Result<Value> ArchiveSource::Connect() {
   }
   leader_ = std::move(leader);
   known_ = given_;
-  // A single node may announce an address that leads to another server from here.
+  // Ignore the address that a single node announces: from this machine it may lead to another server.
   if (status["members"].items.size() > 1) AddMemberAddresses(status, &known_.nodes);
   return status;
 }
@@ -191,7 +191,7 @@ void ArchiveMarker::Send(const Address& node, const Mark& mark) {
   link.sent_ns = now_ns;
 }
 
-// Fills in the index and the term of `backup`.
+// Fetches a backup from the leader into `path`. Returns `backup` with its index and term filled in.
 Result<backup::Backup> FetchLeadersBackup(const ArchiverOptions& options, uint64_t generation,
                                           const std::string& path, backup::Backup backup,
                                           Clock* clock) {
@@ -224,7 +224,7 @@ int64_t RetainedSinceMs(const std::vector<backup::Backup>& backups, const Archiv
   return since_ms;
 }
 
-// Entries keep flowing while a backup is fetched. Otherwise each long backup could cause a gap.
+// The archiver's main loop. It keeps fetching entries during a backup, so that a long backup does not cause a gap.
 class Archiver {
  public:
   Archiver(const ArchiverOptions& options, backup::Writer* writer, Clock* clock)
@@ -301,7 +301,7 @@ class Archiver {
       KIWI_RETURN_IF_ERROR(writer_.Follow(group));
       stamp_.clear();
       retry_ns_ = 0;
-      // The archive begins with one entry, by which it recognises its history later.
+      // Start one entry early: the stored entry lets later fetches verify that the log history is unchanged.
       writer_.ContinueAt(UnsignedField(status, "commit_index") - 1);
     }
     PrintEvent(

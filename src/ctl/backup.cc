@@ -38,13 +38,13 @@ namespace kiwi::ctl {
 
 namespace {
 
-// A backup changes nothing on the server, so the error is never kAborted.
+// Returns the error for an interrupted backup. It is never kAborted, because a backup changes nothing on the server.
 Status Incomplete(const Status& why) {
   return {StatusCode::kNetwork,
           "the backup is not complete, and no file was left: " + std::string(why.message())};
 }
 
-// Gets the result of VerifyBackup and the number of the node's shard, or 0. An error rejects the file.
+// Callback that gets the result of VerifyBackup and the node's shard number (0 if none). An error rejects the file.
 using BackupCheck = std::function<Status(const std::optional<CheckpointReport>&, int64_t shard)>;
 
 // Stores `reply`, which is the first piece, and all later ones. `client` may be null if the reply is an error.
@@ -138,7 +138,7 @@ shard::ShardState HeldThroughout(const shard::ShardState& before, shard::ShardSt
   return after;
 }
 
-// Calls `on_begun` once later migrations cannot affect the result.
+// Fetches one shard's backup into `path`. Calls `on_begun` once later migrations cannot affect the result.
 Result<ShardBackup> FetchShard(const Shard& wanted, const std::string& cluster_id,
                                const ClusterClientOptions& options, const std::string& path,
                                const BackupKeys& keys, Clock* clock, FunctionRef<void()> on_begun) {
@@ -229,7 +229,7 @@ Status MigrationHold::Acquire(const Topology& topology, const ClusterClientOptio
     threads_.push_back(std::async(std::launch::async, std::move(hold)));
   }
   for (size_t i = 0; i < results.size(); ++i) {
-    // The backup may be complete even if a handover is stuck.
+    // Ignore kBusy (a stuck handover): the backup may still be complete, and is verified afterwards.
     if (const Status status = results[i].get(); status.code() != StatusCode::kBusy)
       KIWI_RETURN_IF_ERROR(status.WithContext(topology.shards[i].Label()));
   }
@@ -267,7 +267,7 @@ class FolderFetcher {
                 Clock* clock)
       : options_(options), folder_(std::move(folder)), keys_(std::move(keys)), clock_(clock) {}
 
-  // A round fails only if shards were added during it, or an election has interrupted the hold.
+  // Fetches all shards until the files cover all slots. Only a new shard or an election forces another round.
   Status Run() {
     constexpr int kRoundsMax = 8;
     for (int round = 0; round < kRoundsMax; ++round) {
@@ -357,7 +357,7 @@ Result<CheckpointReport> CheckListedShard(const std::string& folder, const std::
   return report;
 }
 
-// Returns false for a link, and for a folder with files that no backup has written.
+// Returns true if `path` is safe to clear: it is not a symbolic link, and holds only files that a backup writes.
 bool MayBeUnfinishedBackup(const std::string& path) {
   const std::string unlinked =
       storage::CanonicalPath(storage::ParentPath(path)) + "/" + storage::FileName(path);
@@ -408,10 +408,10 @@ Status Backup(const ClusterClientOptions& cluster, const BackupOptions& options,
     if (topology.ok() && topology->sharded())
       return FetchBackupFolder(cluster, options.path, options.keys, clock);
     if (!topology.ok()) why = topology.status();
-    // Without shards, a user needs no permission for SHARD STATUS.
+    // Go on if SHARD STATUS is refused: backing up an unsharded cluster must not require that permission.
     if (!topology.ok() && why.code() != StatusCode::kInvalidArgument) return why;
   }
-  // The node names its shard, because the contents of an encrypted file may be unknown.
+  // Take the shard number from the node's reply, because an encrypted file may be unreadable here.
   const auto check = [&](const std::optional<CheckpointReport>&, int64_t shard) -> Status {
     if (shard == 0) return {};
     const std::string part = "the backup holds only shard " + std::to_string(shard);

@@ -31,7 +31,7 @@ bool HasKeyNamed(const KeyIds& ids, const std::string& name) {
   return std::ranges::count(ids, name, KeyName) != 0;
 }
 
-// Only `create` may begin a file, so that a wrong path does not look like a rotation.
+// Opens a key file that has keys. Only `key create` makes a new file, so a mistyped path cannot pass for a rotation.
 Result<KeyFile> OpenFilledKeyFile(const std::string& path) {
   KIWI_ASSIGN_OR_RETURN(KeyFile file, KeyFile::Open(path));
   if (file.ids().empty())
@@ -74,7 +74,7 @@ Result<std::string> KeysToAdd(const KeyOptions& options, const KeyFile& file) {
   return file.TextOf({*found});
 }
 
-// Leaves out keys that an earlier run has retired.
+// Returns the keys to retire, without those that an earlier run has retired.
 Result<KeyIds> KeysToRetire(const KeyOptions& options, const KeyFile& file) {
   KeyIds ids = file.ids();
   for (const std::string& name : options.names) {
@@ -206,7 +206,7 @@ Status RotateKey(const ClusterClientOptions& node, Clock* clock) {
   // A report from only one of several nodes could make the operator discard a key still in use.
   if (node.nodes.size() > 1)
     return RefuseKeyEdit("rotate-key takes one --node: run it for each node");
-  std::unique_ptr<Client> connection;  // Asking for it lets the reply take long.
+  std::unique_ptr<Client> connection;  // Passing it extends the timeout to kSlowReplyMs.
   KIWI_ASSIGN_OR_RETURN(const Value reply,
                         ClusterClient(node, clock).SendToAny({"RAFT.ROTATE_KEY"}, &connection));
   if (reply.error) return ErrorOf(reply);

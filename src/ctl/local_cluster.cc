@@ -136,7 +136,7 @@ Status CreateAll(const TestCertificates& files) {
       Issue("Kiwi test client", 3, &*authority,
             {{NID_authority_key_identifier, "keyid"}, {NID_ext_key_usage, "clientAuth"}});
   KIWI_RETURN_IF_ERROR(WritePair(client, files.client));
-  // This file comes last, so it shows that the others are complete.
+  // Write the CA certificate last: its presence shows that the other files are complete.
   return WriteCertificate(*authority, files.ca_cert_file);
 }
 
@@ -384,7 +384,7 @@ Result<std::string> ProvideLocalSecret(const std::string& dir, bool create) {
 // continues where an interrupted call has stopped.
 Status JoinLocalShards(DirectoryClient* directory,
                        const std::vector<std::vector<std::string>>& others) {
-  // The balancer would give the empty shards slots of its own choice.
+  // Turn the balancer off, or it would give the empty shards slots of its own choice.
   KIWI_RETURN_IF_ERROR(directory->Send({"SHARD", "BALANCER", "OFF"}).status());
   std::vector<shard::ShardId> ids;
   for (const std::vector<std::string>& nodes : others) {

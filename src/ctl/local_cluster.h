@@ -18,8 +18,8 @@ struct LocalClusterOptions {
   size_t nodes = 0;   // Per shard. With 0, `ports` decides, or else there are three.
   // Starts blank nodes, which can become another shard of the cluster in `dir`.
   bool extra = false;
-  // The client ports of all nodes, or the first of consecutive ones. Raft ports are 10000 higher, and metrics ports
-  // 9000.
+  // The client port of each node, or only the first of consecutive ports. A node's raft port is its client
+  // port + 10000, and its metrics port is its client port + 9000.
   std::vector<int> ports;
   std::vector<std::string> server_args;  // Passed to each node.
   // Without a user, kiwi-ctl logs in with the nodes' requirepass.

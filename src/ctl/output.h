@@ -64,7 +64,7 @@ std::string DescribeSize(int64_t bytes);
 // Joins the words, and quotes them for a shell.
 std::string ShellCommand(const std::vector<std::string>& command);
 
-// RESP2 has no maps, so these take the reply for a map. Its values are strings, integers or lists of such maps.
+// These treat a RESP2 list of names and values as a map. The values are strings, integers or lists of such maps.
 std::string DescribeMap(const client::Value& map);
 Json JsonOfMap(const client::Value& map);
 // Returns one line. Invalid UTF-8 becomes U+FFFD.

@@ -413,7 +413,7 @@ Topology TopologyOrWarning(const std::vector<Address>& nodes, const ClusterClien
   return {};
 }
 
-// The leader may not list the node that the operator has named, for example after its removal.
+// Adds the fault of the --node itself, if any, because the leader may not list that node (e.g. after its removal).
 void JudgeNamedNode(const ClusterClientOptions& options, Findings* findings) {
   if (options.nodes.size() != 1) return;
   const Result<Value> own =

@@ -21,7 +21,7 @@ int ShowStatus(const ClusterClientOptions& options, bool local, Clock* clock);
 // are named on standard error. Fails if no node answers, or none has lines.
 Status ShowTrace(const ClusterClientOptions& options, const std::string& id);
 
-// These take a reply to RAFT.STATUS.
+// WriteFault, FindDegradations and DescribeCluster take a reply to RAFT.STATUS.
 
 // Returns why the cluster cannot commit writes, or an empty string.
 std::string WriteFault(const Value& status);

@@ -225,7 +225,7 @@ void RemovalDetector::OnRemovalNotice(raft::NodeId from, std::string_view payloa
 }
 
 void RemovalDetector::OnRefused(raft::NodeId by) {
-  // If a leader still accepts this node, the refusing peer is out of date. A learner never forgets its leader.
+  // Ignore the refusal if the known leader accepts this node: the peer is stale. A learner never forgets its leader.
   if (const raft::NodeId leader = node_->leader(); leader != raft::kNoNode && leader != by) {
     MutexLock lock(mu_);
     if (!refused_by_.contains(leader)) return;

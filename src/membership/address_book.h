@@ -44,10 +44,10 @@ class AddressBook {
   // Uses the address in `member` from now on, although the membership does not have it yet.
   void AddRecord(const raft::Member& member) KIWI_EXCLUDES(mu_);
 
-  // Admits a peer that this node's membership lacks, if the peer has a newer membership that
+  // Admits a peer that is not in this node's membership, if the peer has a newer membership that
   // includes this node. Such a peer joined or rejoined while this node was down, and may lead now.
   void AddIfNewer(const raft::PeerIdentity& peer) KIWI_EXCLUDES(mu_);
-  // Returns true if only AddIfNewer admitted the peer.
+  // Returns true if the peer was admitted by AddIfNewer, and not by this node's membership.
   bool IsNewer(raft::NodeId id) const KIWI_EXCLUDES(mu_);
 
   // Returns the current addresses of all members, including this node.

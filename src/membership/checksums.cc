@@ -42,7 +42,7 @@ std::map<uint64_t, size_t> ChecksumJudge::CountVotes(const ChecksumSample& own,
   return votes;
 }
 
-// The newest entry on which a majority agrees decides. Differences after it are still undecided.
+// The verdict comes from the newest sample on which a majority agrees. Later differences can only be a dispute.
 ChecksumJudge::Verdict ChecksumJudge::Judge(const std::vector<ChecksumSample>& own,
                                             const std::vector<raft::NodeId>& voters,
                                             int64_t now_ms) {

@@ -54,7 +54,7 @@ class ChecksumJudge {
                 const std::vector<raft::NodeId>& voters, int64_t now_ms);
   // Returns true if a member has restarted its checksum at another index, so that no values can be compared.
   bool NeedsRestart(const keyspace::ChecksumSample& latest, int64_t now_ms) const;
-  // Returns true if the member has reported recently, and has not diverged.
+  // Returns true if the member's report counts: it is recent, and the member has not diverged.
   bool IsWitness(raft::NodeId member, int64_t now_ms) const;
 
  private:
@@ -63,7 +63,7 @@ class ChecksumJudge {
     int64_t at_ms = 0;
   };
 
-  // Returns the number of voters for each value at the entry of `own`.
+  // Returns, for each checksum value, the number of voters that report it at the log index of `own`.
   std::map<uint64_t, size_t> CountVotes(const keyspace::ChecksumSample& own,
                                         const std::vector<raft::NodeId>& voters,
                                         int64_t now_ms) const;

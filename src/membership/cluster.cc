@@ -18,8 +18,8 @@ void LagTimes::AddSample(int64_t now_ms, raft::LogIndex last_index) {
   if (samples_.size() > kSamplesMax) DropOneSample(now_ms);
 }
 
-// Drops the sample that leaves the smallest gap for its age. The samples thus reach back to the
-// start, and the error stays a small share of any lag.
+// Drops the sample whose removal leaves the smallest gap relative to its age. So the oldest sample
+// stays, and the error of a reported lag is a small fraction of that lag.
 void LagTimes::DropOneSample(int64_t now_ms) {
   size_t best = 0;
   double best_share = 0;

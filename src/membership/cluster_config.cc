@@ -124,7 +124,7 @@ Status ClusterConfig::PresumeNewestUsers() {
   KIWI_ASSIGN_OR_RETURN(const raft::InitialState initial, log.GetInitialState());
   KIWI_RETURN_IF_ERROR(
       newest.Load(keyspace::Records::Encode(engine_.keyspace().records().Freeze())));
-  // The only voter applies its whole log before it serves anybody, unless a record stops it.
+  // A sole voter needs no scan of the log: it applies all entries before serving, unless it is stuck at a record.
   const raft::ApplyMark& last_run = engine_.node().options().last_run;
   if (initial.membership.voters != std::vector<raft::NodeId>{engine_.node().id()} ||
       last_run.void_index > engine_.loaded_index() || last_run.failures != 0) {
@@ -145,7 +145,7 @@ void ClusterConfig::ApplyIfAlone() {
     users_.NoteCaughtUp();
   }
   if (!alone || engine_.keyspace().slots().sharded()) {
-    // Until the cluster has a default user, this node would otherwise let everybody do everything.
+    // Enforce the configured default user until the cluster has one, or this node would let everybody do everything.
     configured_users_.HoldDefault();
     return;
   }

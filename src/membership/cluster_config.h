@@ -37,18 +37,18 @@ class ClusterConfig final : private raft::ReadWaiter {
 
   // Makes CONFIG show the cluster's settings and users, and change them through the log.
   void Bind(config::Config* config);
-  // Lets clients log in by the newest users in this node's log, or else by those of its configuration, until the node
-  // has caught up. A node under repair uses the users that it had before. Call it before the node starts.
+  // Until the node has caught up, authenticates clients against the newest users in its log, or else those of its
+  // configuration. A node under repair uses the users that it had before. Call it before the node starts.
   Status PresumeNewestUsers();
-  // Call it after the node has started and before clients are served. May block.
+  // Applies the configuration if this node has no peers. Call it after the node starts, before it serves. May block.
   void ApplyIfAlone();
-  // Call it a few times a second. Never blocks.
+  // Advances the comparison with the cluster's configuration. Call it a few times a second. Never blocks.
   void Maintain();
 
  private:
   enum class Step : uint8_t { kAsk, kWait, kCompare, kDone };
 
-  // Any thread calls these two.
+  // Any thread may call ReadReady and ReadRefused.
   void ReadReady(raft::ReadProof /*proof*/) override {
     users_.NoteCaughtUp();
     step_ = Step::kCompare;

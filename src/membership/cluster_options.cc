@@ -220,7 +220,7 @@ T FirstSet(std::initializer_list<T> values) {
   return set != values.end() ? *set : T();
 }
 
-// Tries to bind the address, which succeeds only for one of this machine.
+// Returns true if the address belongs to this machine, which is tested by binding it.
 bool IsLocalAddress(const net::SocketAddress& address) {
   const int fd = ::socket(address.storage.ss_family, SOCK_DGRAM | SOCK_CLOEXEC, 0);
   if (fd < 0) return false;
@@ -468,7 +468,7 @@ identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self) {
 
 Result<raft::NodeId> ReadOwnId(const std::string& dir, raft::NodeId configured) {
   const Result<datadir::Identity> stored = datadir::ReadIdentity(dir);
-  if (!stored.ok() || !stored->ticket) return configured;  // The engine deals with damage.
+  if (!stored.ok() || !stored->ticket) return configured;  // The engine reports damage.
   if (configured == stored->node_id || configured == stored->configured_id) return stored->node_id;
   return Status(StatusCode::kConfig,
                 fmt::format("{} holds the data of node {}, and this is node {}: correct dir or "

@@ -56,7 +56,7 @@ struct MemberOptions {
 };
 
 config::Rows MemberRows(MemberOptions& o);
-// The other functions that take MemberOptions require that this one finds no conflict.
+// Returns the first conflict among the options. The other functions that take MemberOptions require that there is none.
 std::optional<config::Conflict> FindConflict(const MemberOptions& o);
 
 // Parses "1@host:port,2@[::1]:port". Returns kConfig with the wrong item.
@@ -64,9 +64,9 @@ Result<std::vector<raft::PeerAddress>> ParseMembers(std::string_view text);
 
 // Returns the record that a node announces, given its ports for clients. The id is the configured one.
 raft::Member MakeSelf(const MemberOptions& o, int port, int tls_port);
-// Returns the nodes that a blank node asks. The hosts of a node set are left out, because they change at run time.
+// Returns the nodes that a blank node asks to admit it. The hosts of a NodeSet are left out: they change at run time.
 identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self);
-// Returns the id from the ticket in `dir`, or else the configured one. Returns kConfig if `dir` is another node's.
+// Returns the node id stored in `dir`, or else the configured one. Returns kConfig if `dir` is another node's.
 Result<raft::NodeId> ReadOwnId(const std::string& dir, raft::NodeId configured);
 
 struct NodeSetOptions {
@@ -92,7 +92,7 @@ class NodeSet {
 
   // Returns true if the host fits the pattern, but its number is not below the size.
   bool IsSurplus(const std::string& host) const;
-  // Returns all hosts below the size.
+  // Returns the host names with the numbers 0 to size() - 1.
   std::vector<std::string> Hosts() const;
 
  private:

@@ -35,7 +35,7 @@ class ClusterWatch {
 
   // Runs the periodic work of the cluster and the roster, and reacts to their changes.
   void Tick();
-  // Closes the gate of a node that lacks cluster mode, until it restarts. Any thread may call it.
+  // Refuses clients until the restart, on a shard's node that lacks cluster-enabled. Any thread may call it.
   void RefuseAsShard() const;
   // Opens the gate once this node has its cluster's data. If the node was removed, it closes the
   // gate permanently and fails the requests that wait for the cluster.
@@ -46,7 +46,7 @@ class ClusterWatch {
 
  private:
   void CountReplicas() KIWI_REQUIRES(replicas_mu_);
-  // A node that lacks the options of a shard can store and vote, but as the leader it would serve nobody.
+  // Transfers the leadership away, because a shard's node without cluster-enabled can vote but cannot serve clients.
   void HandOverShard();
   // Sentinel clients may subscribe on any node, so each node tells only its own clients.
   void AnnounceLeader(const LeaderChange& change);

@@ -67,7 +67,7 @@ void DivergenceWatch::Tick() {
   std::vector<std::string> command;
   {
     MutexLock lock(mu_);
-    // Read the store first, so that an old checksum never marks the state of a new snapshot.
+    // Get the store before the checksum, so that an old checksum cannot mark a newer snapshot as diverged.
     const std::shared_ptr<datadir::StateStore> store = own_.engine->snapshots().store();
     const History history = own_.engine->keyspace().checksum().history();
     const Verdict verdict = Decide(*store, history, voters, now_ms);
@@ -89,7 +89,7 @@ void DivergenceWatch::Tick() {
   node.Kick(request::ThreadMayBlock());
 }
 
-// A sole voter can compare only with its own log, and has no peer to repair it.
+// Returns the verdict, and marks the store if it has diverged. A sole voter compares only with its own log.
 DivergenceWatch::Verdict DivergenceWatch::Decide(datadir::StateStore& store, const History& history,
                                                  const std::vector<raft::NodeId>& voters,
                                                  int64_t now_ms) {

@@ -1,5 +1,5 @@
 // Compares this node's checksum of writes with those of the other members, and acts on a difference
-// (docs/guides/divergence.md). On the leader, it also logs the checks.
+// (docs/guides/divergence.md). On the leader, it also writes the checksum to the Raft log (`_check`).
 #pragma once
 
 #include <atomic>
@@ -34,7 +34,7 @@ class DivergenceWatch {
   // Keeps this node's data, and restarts the checksum on all nodes. Returns kInvalidArgument without an alarm.
   Status Accept() KIWI_EXCLUDES(mu_);
 
-  // With an interval of 0, this node logs no checks.
+  // With an interval of 0, this node writes no checksums to the log when it leads.
   void Configure(int64_t check_interval_ms, bool auto_repair);
   Outcome outcome() const { return outcome_.load(); }
   // Returns "none", "diverged", "repairing" or "disputed".
@@ -51,7 +51,7 @@ class DivergenceWatch {
   void HandOver(const std::vector<raft::NodeId>& voters, int64_t now_ms) KIWI_REQUIRES(mu_);
   // Returns the command that the leader must log now, or an empty list.
   std::vector<std::string> DueCommand(const History& history, int64_t now_ms) KIWI_REQUIRES(mu_);
-  // Stores the mark and keeps a checkpoint as evidence. It runs on a worker.
+  // Persists the divergence mark, and keeps a checkpoint of the diverged data as evidence. Runs on a worker.
   void Persist(runtime::UniqueTask& task);
 
   const LocalNode own_;
@@ -63,7 +63,7 @@ class DivergenceWatch {
   std::atomic<Outcome> outcome_{Outcome::kAgreed};
   std::atomic<bool> repairing_{false};
   std::atomic<bool> mark_failed_{false};
-  std::atomic<bool> evidence_due_{false};  // A repair waits for the evidence.
+  std::atomic<bool> evidence_due_{false};  // Delays a repair until Persist has run.
   std::atomic<bool> proposing_{false};
 
   Mutex mu_;

@@ -15,7 +15,7 @@ constexpr int64_t kFreshNs = 1000 * kNsPerMs;  // An answered probe is valid for
 constexpr int64_t kProbeIntervalNs = 250 * kNsPerMs;
 constexpr int64_t kWaitNs = 500 * kNsPerMs;  // Load balancers give up after a second.
 constexpr int64_t kReadyWaitNs = 50 * kNsPerMs;
-constexpr int64_t kPollIntervalNs = 5 * kNsPerMs;  // A renewed lease sends no signal.
+constexpr int64_t kPollIntervalNs = 5 * kNsPerMs;  // Lease renewals must be polled.
 constexpr int64_t kStuckSyncNs = 2000 * kNsPerMs;
 constexpr int64_t kStuckCommitNs = 2000 * kNsPerMs;
 constexpr int64_t kStuckApplyMs = 10'000;  // A script may legitimately run for seconds.
@@ -75,7 +75,7 @@ void HealthCheck::ObserveCommits(const raft::NodeStatus& status) {
     stalled_since_ns_ = local_.clock->MonotonicNs();
 }
 
-// Followers may answer heartbeats and yet be unable to store entries.
+// Describes a stalled commit, or returns "". Followers may answer heartbeats and yet be unable to store entries.
 std::string HealthCheck::FindStuckCommit() const {
   const raft::LogIndex commit_index = local_.node().GetStatus().commit_index;
   const int64_t now_ns = local_.clock->MonotonicNs();
@@ -115,7 +115,7 @@ std::string HealthCheck::FindFault() {
   return "the leader, " + Named(leader) + ", cannot accept writes: " + results.write_fault;
 }
 
-// A learner that is about to be promoted does not count for a majority yet.
+// Returns true for a voter, or for a learner that will stay one because the cluster has enough voters.
 bool HealthCheck::HasFinalRole() const {
   raft::Node& node = local_.node();
   if (node.driver().log_maybe_truncated()) return false;

@@ -41,7 +41,7 @@ Result<std::string> AsReply(const Status& status) {
   return status;
 }
 
-// Returns an empty name for a request that is routine, or that continues a file.
+// Returns the request's name in the audit log, or "" if it is not audited: routine requests and later file pieces.
 std::string_view AuditedName(const identity::Request& request) {
   if (const auto* const read = std::get_if<identity::ReadStaged>(&request))
     return read->offset == 0 ? "read-data" : "";
@@ -63,14 +63,14 @@ std::string ClientAddresses(const NodeView& node) {
   return addresses;
 }
 
-// A removed node of a set asks to join again: its pod comes back with its volume if the set shrinks
-// and grows.
+// Returns true for a removed node of a NodeSet. Such a node asks to join again, because its pod comes back
+// with its old volume if the set shrinks and then grows.
 bool AsksAgain(const LocalNode& local, const NodeView& self) {
   return self.removed && local.cluster->set().enabled();
 }
 
-// Returns the member that an asking node was, or null. A node that has lost its data may have
-// forgotten its host name, and then asks with its numeric address. The DNS lookups block.
+// Returns the member at the address of a node that asks to join, or null. A node that has lost its data may
+// have forgotten its host name, and then asks with its numeric address. The DNS lookups block.
 const raft::Member* FindAsker(const raft::Membership& membership, const NodeView& node) {
   for (const Address& address : {AddressOf(node.self), node.peers.listed_as}) {
     const raft::Member* const known = identity::FindMember(membership, address);
@@ -245,7 +245,7 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
   if (restarting_) return Restarting();
   if (const auto* const hello = std::get_if<identity::Hello>(&request)) {
     if (hello->from && remote_) Meet(*hello->from);
-    // A caller that sees data here reports that the node is serving, so open the gate now.
+    // Update the gate now: once the caller sees data in this view, it reports that the node serves clients.
     NodeView view = View();
     if (!local_.gate->open()) UpdateGate(view);
     if (hello->whole_record && view.record) view.record = local_.engine->identity().ticket;
@@ -304,7 +304,7 @@ Status IdentityService::TakeRecordOf(const Address& founder) {
   return {StatusCode::kBusy, founder.ToString() + " no longer offers its founding record"};
 }
 
-// Each request changes the membership, so the node asks only for a ticket that it could take.
+// Each Ask changes the leader's membership, so first check that this node could restart with the ticket.
 Status IdentityService::AskForTicket(NodeView self, const Address& leader) {
   KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
   self.peers.cluster_enabled = start.peers.cluster_enabled;
@@ -321,7 +321,7 @@ Status IdentityService::Found(const NodeView& self, std::span<const identity::Su
     if (!other.view || other.view->self != self.self) founders.push_back(other);
   }
   KIWI_ASSIGN_OR_RETURN(const Ticket record, identity::PlanFounding(founders, 0, 1, kEntropy));
-  // Clients of the original may still be sent to these addresses.
+  // Clients of the cluster that was cloned may still be redirected to these addresses.
   if (automatic && !record.staged.empty() && peers_.cluster_enabled)
     return Invalid("with cluster-enabled yes, a clone is not founded automatically");
   KIWI_LOG(kInfo, "founding a cluster cluster={} members={}", record.membership.cluster_id,
@@ -454,7 +454,7 @@ Result<std::string> IdentityService::Admit(const NodeView& node) {
   return Encode(ticket);
 }
 
-// Commits the member of the ticket's seat, and puts the resulting membership into the ticket.
+// Adds the node that the ticket admits as a learner, and puts the committed membership into the ticket.
 Status IdentityService::Commit(Ticket& ticket) {
   const raft::Member member = *ticket.membership.Find(ticket.seats.front().node);
   KIWI_RETURN_IF_ERROR(local_.cluster->manager().PutLearner(member));

@@ -1,6 +1,6 @@
-// Carries out the rules of src/identity on a running node. It serves the requests of
-// identity/protocol.h, greets absent members, lets a blank node join or bootstrap, and closes the
-// client gate while the disk has no authority.
+// Carries out the rules of src/identity on a running node. It serves the requests of identity/protocol.h,
+// sends Hello to disconnected members, lets a blank node join or bootstrap, and refuses clients while this
+// node's data may not be served (for example, while its disk is blank or barred).
 #pragma once
 
 #include <atomic>

@@ -137,8 +137,8 @@ Status MembershipAdmin::Void(std::string_view position) {
   const std::optional<raft::RecordPosition> parsed = raft::RecordPosition::Parse(position);
   if (!parsed) return {StatusCode::kInvalidArgument, "a position has the form INDEX:RECORD"};
   KIWI_RETURN_IF_ERROR(local_.node().poison().Void(*parsed));
-  // A single node takes its users and settings from its file, which it could not do while it was
-  // stuck.
+  // Restart a single node, so that it applies the users and settings of its configuration file. It could not
+  // do so while it was stuck.
   if (local_.node().membership().members.size() <= 1) request_restart_();
   return {};
 }

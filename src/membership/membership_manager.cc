@@ -124,7 +124,7 @@ std::optional<raft::Member> MembershipManager::NextUpdate(
   for (const raft::Member& record : records) {
     const raft::Member* const known = membership.Find(record.id);
     if (known == nullptr) continue;
-    // A different disk must take a ticket first.
+    // Ignore a record from another disk (incarnation): that disk must first be admitted with a ticket.
     if (known->incarnation != record.incarnation) continue;
     // Skip a node that was downgraded below the cluster's level: Raft would refuse its record,
     // which would block all other updates.
@@ -174,7 +174,7 @@ Status MembershipManager::PutLearner(raft::Member member) {
   KIWI_RETURN_IF_ERROR(now.Find(member.id) == nullptr ? CheckNewMember(now, member)
                                                       : CheckAddressIsFree(now.members, member));
   KIWI_RETURN_IF_ERROR(CheckMember(member));
-  // An operator does not state the feature level. A node with an older build gets no ticket.
+  // Operators give no feature level, so assume the cluster's. This is safe: an older build gets no ticket.
   if (member.feature_level == 0) member.feature_level = now.FeatureLevel();
   return ProposeAndWait(OneStep(raft::ConfChangeType::kAddLearner, member));
 }

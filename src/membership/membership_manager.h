@@ -40,7 +40,7 @@ class MembershipManager {
   // The following methods wait until this node has applied the change. They return kNotLeader
   // on a follower, kBusy while another change is in progress, and kAborted if the outcome is unknown.
 
-  // Adds a learner without a disk. A blank node at its address then asks for a ticket.
+  // Adds a learner that is not bound to a disk yet. A blank node at its address then asks for a ticket.
   Status AddNode(const raft::Member& member);
   // Adds a learner, or demotes a member to one, with the disk in `member`. The acknowledgements and
   // votes of its old disk no longer count. Maintain promotes it later.

@@ -24,8 +24,8 @@ bool IsLeaderOrCandidateMessage(raft::MessageType type) {
 // --- raft::Peers ---
 
 void PeerRouter::Send(raft::Message message) {
-  // A peer with a newer membership may have another log than the member that this node knows under
-  // its id. This node answers it, but must not count its votes or acknowledgements.
+  // A peer with a newer membership may have another log than the member that this node knows by that id.
+  // Send it only responses, so that this node never counts its votes or acknowledgements.
   if (IsLeaderOrCandidateMessage(message.type) && parts_.addresses->IsNewer(message.to)) return;
   parts_.transport->Send(std::move(message));
 }

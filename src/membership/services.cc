@@ -110,7 +110,7 @@ void Services::AddStats(metrics::Report& out) {
   const raft::NodeStatus status = local.node().GetStatus();
   AddMemberStats(status.membership, local.gate->state(), rows);
 
-  // A node without peers names these families too.
+  // Declare these metric families without samples, so that a node without peers lists them too.
   AddPeerStats(0, {}, rows.If(false));
   AddLinkStats({}, rows.If(false));
   rows.If(cluster != nullptr)

@@ -175,7 +175,7 @@ void SentinelReplicas(const SentinelCall& call) {
       WriteReplica);
 }
 
-// Each node is a sentinel, too. Redis leaves out the one that answers.
+// Every node acts as a Sentinel. As in Redis, the list leaves out the node that answers.
 void Sentinels(const SentinelCall& call) {
   WriteNodes(
       call,

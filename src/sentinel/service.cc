@@ -31,7 +31,7 @@ constexpr size_t kBacklogBytes = 64 << 10;
 // The session closes a subscriber that leaves this many bytes unread.
 constexpr size_t kUnsentBytesMax = 4 * kBacklogBytes;
 
-// A container such as CONFIG is unknown as a whole, so its error must not recommend CONFIG HELP.
+// Returns the error for an unknown command. For a container such as CONFIG, it must not recommend CONFIG HELP.
 std::string UnknownError(commands::Args args) {
   const commands::Command* const named = CommandTable::Get().Find(args.first(1));
   const bool hidden_container = named != nullptr && !named->subcommands.empty() &&
@@ -117,7 +117,7 @@ void SentinelSession::OnInput(net::Connection& connection) {
 void SentinelSession::OnDrained(net::Connection& connection) {
   connection.ResumeReading();
   OnInput(connection);
-  connection.loop().Wake();  // This iteration may have written its output already.
+  connection.loop().Wake();  // The loop may be past its flush phase.
 }
 
 void SentinelSession::OnClosed(net::Connection&, const Status&) {

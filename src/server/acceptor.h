@@ -110,7 +110,7 @@ class Acceptor {
 
   size_t max_clients() const { return max_clients_; }
   uint64_t failed_handshakes() const { return failed_handshakes_; }
-  // Applies the limits. ports() changes the addresses. Call it once before Listen, and after changes.
+  // Applies maxclients, protected-mode and tcp-keepalive, but no addresses. Call it before Listen, and after changes.
   void SetOptions(const AcceptorOptions& options);
 
  private:

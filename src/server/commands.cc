@@ -24,8 +24,8 @@
 namespace kiwi::commands {
 namespace {
 
-// Configuration changes are serialized. On a shard, the running one may wait for the first shard, so the pool must
-// also replace the workers that wait for their turn.
+// Configuration changes are serialized, and on a shard the running one may wait for shard 1. So workers that queue
+// behind it declare a long wait, which lets the pool replace them.
 std::optional<runtime::WorkerPool::LongWait> LongWaitIfSharded(Context& ctx) {
   if (!ctx.keyspace.slots().sharded() || request::ThreadMayBlock() == MayBlock::kNo)
     return std::nullopt;

@@ -66,7 +66,7 @@ struct Components {
   const ServerOptions options;
   Clock* const clock;
   const ProcessHooks hooks;
-  commands::ServerView view;  // Complete before the start.
+  commands::ServerView view;  // Fully set before Server::Start, and constant afterwards.
   const std::unique_ptr<request::Engine> engine;
   const std::unique_ptr<membership::Cluster> cluster;  // Null without a raft.port.
   request::ClientGate client_gate;
@@ -77,7 +77,7 @@ struct Components {
   membership::ClusterConfig cluster_config;
   const std::string run_id = RandomId();
   int64_t started_unix_ms = 0;
-  int64_t started_ns = 0;  // Server::Start sets both times. This one is monotonic.
+  int64_t started_ns = 0;  // Monotonic. Server::Start sets it and started_unix_ms.
 
   request::Stats stats;
   request::StageStats stages;

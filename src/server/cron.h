@@ -25,8 +25,8 @@ class Cron {
  private:
   void Tick();
   void Housekeeping(int64_t now_ms);
-  // Proposes an empty write after the leader's wall clock was set. Without it, an idle cluster would
-  // keep using the old time, even after a restart.
+  // Proposes an empty write after the leader's wall clock has been changed. Without it, an idle cluster
+  // would keep using the old time, even after a restart.
   void LogWallClock();
   // Runs on a worker, because it waits for the disk.
   void PersistLossMark(runtime::UniqueTask& task);

@@ -1,5 +1,5 @@
-// As in Redis, DEBUG is one command, whose subcommands have no rows. So it declares no keys, and takes its locks through
-// KeyspaceView::Read.
+// As in Redis, DEBUG is one command, whose subcommands are not in the command table. So it declares no keys, and takes
+// its locks through KeyspaceView::Read.
 
 #include "server/debug.h"
 

@@ -23,7 +23,7 @@ constexpr int64_t kBackendFiles = 16;
 constexpr int64_t kMinTables = 48;
 // Outgoing connections to other nodes. The transport limits the incoming ones.
 constexpr int64_t kToPeers = 32;
-// A node may have one connection to and one from other shards for each such number of descriptors.
+// Connections to other shards are limited to one per this many descriptors, in each direction.
 constexpr int64_t kFilesPerCallLink = 32;
 // Connections to the collector of spans, name lookups and certificate files.
 constexpr int64_t kForTracing = 12;

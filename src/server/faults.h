@@ -24,7 +24,7 @@ struct FaultOptions {
   std::string boot_id;
   bool poison = false;
   int probability_percent = 0;                  // The default for faults of links.
-  std::map<std::string, int64_t> amounts = {};  // The default for each kind.
+  std::map<std::string, int64_t> amounts = {};  // The default amount of each fault.
 };
 
 config::Rows FaultRows(FaultOptions& o);

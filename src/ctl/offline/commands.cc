@@ -91,7 +91,7 @@ Status VisitCommands(const raft::Entry& entry, FunctionRef<Status(const LoggedCo
   command.feature_level = envelope.feature_level;
 
   raft::RecordReader reader;
-  size_t unguarded_bytes = 0;  // The bytes that follow the records of the last guard.
+  size_t unguarded_bytes = 0;  // Bytes of the entry after the last guard's records.
   while (reader.Next(&in)) {
     if (reader.kind() == raft::RecordKind::kGuard) {
       command.user = reader.guard().user;
@@ -231,7 +231,7 @@ Status CheckEntries(const raft::LogReader& log) {
   return {};
 }
 
-// Prints the two numbers by which Raft decides which of two nodes has the newer data.
+// Prints the last term and index, by which Raft decides which of two nodes has the newer data.
 Status PrintNewest(const raft::LogReader& log, const raft::SnapshotMeta& checkpoint) {
   KIWI_ASSIGN_OR_RETURN(const raft::Term log_term, log.TermAt(log.LastIndex()));
   const auto [term, index] =
@@ -312,7 +312,7 @@ class TextSearch {
 
   // Learns the scripts and libraries that the checkpoint stores.
   Status AddPrograms(const keyspace::CheckpointFile& checkpoint);
-  // Also learns the script or library that the command stores, so pass all commands in the order of the log.
+  // Returns true on a match. Also remembers scripts and libraries, so pass all commands in log order.
   bool Matches(const LoggedCommand& command);
 
  private:
@@ -365,7 +365,7 @@ bool TextSearch::Matches(const LoggedCommand& command) {
     return true;
   }
   if (program.empty()) return false;
-  // The text of a library has the names of its functions.
+  // A function call matches if its name occurs in the text of a matching library.
   const std::string called = AsciiLower(program);
   return script_shas_.contains(called) ||
          std::ranges::any_of(library_texts_, [&called](const std::string& text) {
@@ -389,7 +389,7 @@ class LogPrinter {
     return printer;
   }
 
-  // A search needs the scripts of a checkpoint, and all entries after it.
+  // Returns true with a text filter. The caller must then call AddPrograms and pass all entries after the checkpoint.
   bool searches() const { return search_.has_value(); }
   Status AddPrograms(const std::string& path, const backup::Keys& keys) {
     KIWI_ASSIGN_OR_RETURN(const StoredCheckpoint checkpoint, OpenCheckpoint(path, keys));
@@ -476,7 +476,7 @@ namespace {
 
 constexpr size_t kCopyBytes = 1 << 20;
 
-// The applier would silently skip a command that this build does not know.
+// Returns an error for a command that this build does not know, because the applier would silently skip it.
 Status CheckKnown(const LoggedCommand& command) {
   if (command.feature_level <= commands::SupportedFeatureLevel() &&
       commands::CommandTable::Get().Find(command.args) != nullptr) {

@@ -113,7 +113,7 @@ std::string DescribeMargin(const Value& status, const Value& leaving) {
                      std::max<int64_t>(0, up - (voters / 2 + 1)));
 }
 
-// A learner that stays caught up this long is not about to be promoted. RAFT.STATUS does not say whether voters are limited.
+// A learner that stays caught up this long is taken for a spare, because RAFT.STATUS does not show a limit on voters.
 constexpr int64_t kStaysLearnerNs = 2'000'000'000;
 
 Status AwaitReplacement(ClusterClient* cluster, const std::string& id, int64_t voters_before,
@@ -175,7 +175,7 @@ Status CreateCluster(const RaftAccessOptions& options, const std::string& record
       status = identity::Deliver(*access.nodes, nodes, *record);
       delivered = status.ok();
     }
-    // After an error, the record may have arrived, or another one may have come first.
+    // Retry even after an error: the record may have arrived anyway, or another founding record may have come first.
     return {StatusCode::kBusy,
             delivered ? "the nodes have not restarted" : std::string(status.message())};
   });
@@ -233,7 +233,7 @@ Preview PreviewPromote(const Value& status, const std::vector<std::string>& args
                               NameListed(*member), NameShard(status))};
 }
 
-// The server accepts the id of a removed member, and refuses an unused one.
+// Needs no consent for an id that is not a member: the server ignores a removed id, and refuses an unused one.
 Preview PreviewRemove(const Value& status, const std::vector<std::string>& args) {
   const Value* const member = FindListed(status, "id", args[0]);
   if (member == nullptr) return {};

@@ -28,7 +28,7 @@ struct Preview {
   std::string loss;  // Set if the command needs consent. Names the cluster.
 };
 
-// These take the subcommand's arguments, and the RAFT.STATUS of the node that will get the command.
+// The Preview functions take the RAFT.STATUS of the node that will get the command, and the subcommand's arguments.
 Preview PreviewAdd(const Value& status, const std::vector<std::string>& args);
 Preview PreviewJoin(const Value& status, const std::vector<std::string>& args);
 Preview PreviewPromote(const Value& status, const std::vector<std::string>& args);

@@ -1,5 +1,5 @@
 // A recovery has four phases: survey the nodes, plan each shard, get the operator's consent, and carry out the plans.
-// The last phase first rehearses everything that can fail while the old generation still serves, and only then bars it.
+// The last phase rehearses all that can fail while the old generation serves, and only then bars (fences) its disks.
 //
 // A shard that starts from backups or archives gets one file, which Sources builds slot by slot, because slots may have
 // moved between shards since the backup. A cluster without shards counts as one shard that owns all slots.
@@ -358,7 +358,7 @@ Status CheckNotStuck(ClusterClientOptions options) {
       WriteFault(*status), CtlCommand(options, options.nodes), (*status)["stuck_at"].text));
 }
 
-// Returns true if the generation that the options name has ended. A recovery of all shards ends that of shard 1 first.
+// Returns true if options.generation has ended. Without --shard it checks shard 1, which is recovered first.
 bool HasEnded(const ClusterSurvey& cluster, const RecoverOptions& options) {
   const auto group = cluster.groups.find(std::max(options.shard, shard::kFirstShard));
   return options.generation != 0 && group != cluster.groups.end() &&
@@ -451,7 +451,7 @@ class Recovery {
     if (options_.shard != 0 && options_.shard != id) return false;
     if (options_.waive) return group.CheckedIn().state == identity::State::kWaiting;
     if (options_.shard == 0 && std::ranges::count(options_.lost, id) != 0) return false;
-    if (!password_.empty()) return true;  // The restart ends the connections of an intruder.
+    if (!password_.empty()) return true;  // The restart disconnects any intruder.
     if (options_.from.empty()) return options_.empty || options_.from_node != 0 || !Serves(group);
     return options_.shard != 0 || sources_.IsForeign(group.known) || restores_all() ||
            std::ranges::any_of(sources_.files(), [id](const SourceFile& file) {
@@ -505,8 +505,8 @@ class Recovery {
            (!sources_.files().empty() && !sources_.IsForeign(group.known));
   }
 
-  // Returns true if an interrupted run may not have reached this shard yet: it is barred, or all blank since the
-  // backup.
+  // Returns true if an interrupted run may have left this shard unrecovered: one of its disks is barred, or all of its
+  // nodes are blank and a backup is from its latest generation.
   bool AwaitsItsTurn(const Group& group) const {
     const uint64_t generation = group.Generation();
     const auto barred = [generation](const identity::Surveyed& node) {
@@ -595,7 +595,7 @@ class Recovery {
     return {};
   }
 
-  // Slots other than `replaceable` keep their present keys.
+  // Decides where the keys of each of the job's slots come from. Slots outside `replaceable` keep their present keys.
   Status PlanSlots(const RecoveryPlan& plan, const shard::SlotSet& replaceable, Job* job) {
     const raft::Membership& group = plan.record.membership;
     const bool own_log = job->request.source == Source::kSurvivors;
@@ -682,7 +682,7 @@ class Recovery {
       if (damaged) AddLine("loses", "all later writes, because its log is damaged");
       if (!damaged && !ids.empty())
         AddLine("loses", "writes that only node " + ids + " have stored");
-      // The hash leaves these out, so that it still holds after an interruption.
+      // ShowLine keeps these lines out of the plan's hash, so that --plan still matches after an interrupted run.
       if (job.plan.ended > donor.membership.generation) {
         ShowLine("loses", fmt::format("all writes of generation {}, if it has begun on other nodes",
                                       GenerationNumber(job.plan.ended)));
@@ -733,7 +733,7 @@ class Recovery {
                            ", if their source has handed them over");
   }
 
-  // A shard that has lost slots cannot tell a migration that its disks lack from a recovery that went on without it.
+  // Describes a shard in state kBehind. If it has lost slots, the cause is old disks or another shard's recovery.
   void DescribeBehind(const Job& job) const {
     if (job.ceded.empty())
       return ShowLine("loses", "all later writes, because these disks are an older copy");
@@ -765,7 +765,7 @@ class Recovery {
     if (holder == nullptr) return nullptr;
     const identity::NodeView& view = *holder->view;
     if (own_log && donor.disk == identity::Disk::kIntact && view.self == donor.self) return nullptr;
-    // With shards, the command itself compares the versions.
+    // With shards, the logged command (MakeKeepUsersCommand) compares the versions of the users itself.
     if (job.start || sources_.IsForeign(job.group())) return holder;
     // Terms are not compared, because an older copy of a disk raises its term when it starts.
     const auto is_newer = [&view](const SourceFile& file) {
@@ -843,7 +843,7 @@ class Recovery {
       const auto prepare = [&](RecoveryPlan& plan) {
         Job now = job;
         now.plan = plan;
-        // This makes the survivor apply its whole log, which may end with a change of users or slots.
+        // ReadUsers makes the survivor apply its whole log, which may end with a change of users or slots.
         const identity::Surveyed* const survivor = FindSurvivor(plan.founders).node;
         if (survivor != nullptr && job.request.source == Source::kFile)
           KIWI_RETURN_IF_ERROR(nodes_.Call(survivor->address, identity::ReadUsers{}).status());
@@ -862,8 +862,8 @@ class Recovery {
         login.user.clear();
         login.password = password_;
       }
-      // Later shards need the users and the directory of this one. Its check-in is awaited at the end, because it needs
-      // one of them as its witness.
+      // Wait for this shard's data and leader, because later shards need its users and directory. Wait for its
+      // check-in only at the end, because the check-in needs another shard as its witness.
       KIWI_RETURN_IF_ERROR(AwaitService(job.plan.founders, shard::kNoShard, job.group().generation,
                                         &job.plan.record));
     }
@@ -900,7 +900,7 @@ class Recovery {
   }
 
   // Waits until the nodes have the data and a leader. Unless `id` is kNoShard, they must also have checked in.
-  // A founder that has missed the donor's offer gets the `record` from here.
+  // If `record` is set, it is sent to the other founders once the donor has taken it, in case they missed it.
   Status AwaitService(const std::vector<identity::Surveyed>& founders, ShardId id,
                       uint64_t generation, const identity::Ticket* record = nullptr) {
     std::vector<Address> addresses;
@@ -961,7 +961,7 @@ Status Recover(RaftAccessOptions access_options, const RecoverOptions& options) 
     KIWI_ASSIGN_OR_RETURN(password, FindPassword("", options.password_file));
   }
   KIWI_ASSIGN_OR_RETURN(RaftAccess access, OpenRaftAccess(access_options));
-  // A job that has done its work must not fail once its backup has expired.
+  // Check this before reading the backups, so that a repeated job succeeds even after its backup has been deleted.
   if (options.generation != 0) {
     const auto cluster = SurveyCluster(*access.nodes, access.addresses, {}, options.shard);
     const auto is_fine = [&options](const auto& group) {

@@ -255,7 +255,7 @@ class Surveyor {
       if (cluster_.groups.empty() && !file.state.sharded()) cluster_.groups[group.shard] = {};
       const auto own = cluster_.groups.find(group.shard);
       if (own == cluster_.groups.end()) continue;
-      // Unless a node knows the members, those in the file may still run.
+      // If no node knows the members, use those in the file: they may still be running.
       const bool known = own->second.Generation() != 0;
       own->second.known = known ? raft::Membership{.cluster_id = id,
                                                    .shard = group.shard,

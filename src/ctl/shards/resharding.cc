@@ -154,7 +154,7 @@ class Attempt {
     return status["term"].number();
   }
 
-  // The target may be unreachable, so only the first shard is asked about it.
+  // Returns true if the source or the target has a new leader. Asks shard 1 about the target, which may be unreachable.
   Result<bool> HasElected(int64_t source_term) {
     KIWI_ASSIGN_OR_RETURN(const int64_t term, Term());
     KIWI_ASSIGN_OR_RETURN(const Topology topology, directory_.Read());
@@ -250,7 +250,7 @@ Status MoveSlots(DirectoryClient* directory, const SlotMove& move,
     }
     Status status = Attempt(directory, *source, *target, move.slots).Run(report);
     if (status.ok()) break;
-    // The balancer may have been faster.
+    // The balancer may have moved the same slots first.
     if (const Result<Topology> now = directory->Read(); now.ok() && HasArrived(*now, move))
       continue;
     if (status.code() != StatusCode::kNotLeader || attempt == kMigrationAttemptsMax) return status;
@@ -370,7 +370,7 @@ bool HasNodeAt(const Shard& shard, const std::string& raft_address) {
   return std::ranges::count(shard.nodes, raft_address, &ShardNode::raft_address) != 0;
 }
 
-// The server plans only for shards that it has, so this is an estimate.
+// Prints how much data a new shard would get. This is an estimate, because the server plans only for existing shards.
 Status PreviewAddition(DirectoryClient* directory, const std::string& raft_address) {
   KIWI_ASSIGN_OR_RETURN(const Topology topology, directory->Read());
   int64_t bytes = 0;
@@ -390,7 +390,7 @@ Status PreviewAddition(DirectoryClient* directory, const std::string& raft_addre
   return {};
 }
 
-// Fails if the plan has left slots on a draining shard, or none on another one.
+// Fails if a draining shard still has slots, or if a shard that is not draining has none.
 Status CheckSettled(const Shard& shard) {
   if (shard.draining == shard.slots.empty()) return {};
   return {StatusCode::kUnavailable,
@@ -441,7 +441,7 @@ Status RemoveShard(DirectoryClient* directory, shard::ShardId id, bool dry_run, 
   const Shard* const shard = topology.Find(id);
   Report({{"shard", id}});
   if (shard == nullptr) {
-    // The server changes nothing then. It accepts the number of a removed shard, and refuses an unused one.
+    // For an unlisted shard, SHARD REMOVE only checks the id: it accepts a removed one and refuses an unused one.
     KIWI_RETURN_IF_ERROR(directory->Send({"SHARD", "REMOVE", std::to_string(id)}).status());
     PrintLine(fmt::format("Shard {} is removed already.", id));
     return {};

@@ -74,7 +74,7 @@ Status MoveSlots(DirectoryClient* directory, const SlotMove& move,
 
 // --- the commands ---
 
-// They print their plan and their progress, and succeed only when all is done. With `dry_run` they change nothing.
+// Each command prints its plan and progress, and succeeds only when all is done. With `dry_run` it changes nothing.
 
 // Makes a shard of the blank nodes with these raft addresses, unless they are one, and waits until it serves. With
 // `rebalance`, it then moves slots there.
