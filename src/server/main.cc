@@ -78,17 +78,17 @@ class ExitDeadline {
   ServiceThread thread_;  // Comes last, because it uses exit_code_.
 };
 
-// Without this, a server started with a closed standard error would write its log into whatever file
-// was opened first.
+// Opens /dev/null for each closed standard descriptor. Otherwise a server started with a closed standard
+// error would write its log into whatever file was opened first.
 void OpenStandardDescriptors() {
   int fd = 0;
   while (fd >= 0 && fd <= STDERR_FILENO) fd = open("/dev/null", O_RDWR);
   if (fd >= 0) close(fd);
 }
 
-// Waits for a signal that stops or restarts the server, and meanwhile reloads changed certificates. Ignores SIGHUP, and
-// SIGUSR1 from other processes, which closed terminals and log rotation send. The line that it logs for them creates
-// the new log file.
+// Waits for a signal that stops or restarts the server, and returns it. Meanwhile reloads changed certificates.
+// SIGHUP, and SIGUSR1 from another process, do not stop the server: closed terminals and log rotation send them.
+// They are logged, which creates the new log file after a rotation.
 int WaitForEnd(const sigset_t& signals, tls::Store* certificates) {
   constexpr timespec kRefreshInterval = {.tv_sec = 1, .tv_nsec = 0};
   for (;;) {
@@ -103,7 +103,7 @@ int WaitForEnd(const sigset_t& signals, tls::Store* certificates) {
   }
 }
 
-// A restart reads the configuration again, and must find the ticket that this run stores.
+// Reads the configuration as a restart would. Fails if that start would fail, or would not find this run's data.
 Result<membership::NextStart> ReadNextStart(const config::CommandLine& line,
                                             const config::Config& running,
                                             const raft::Membership& remembered) {

@@ -147,7 +147,7 @@ Status CheckMaxClients(const Config& config, const Components& parts) {
               std::to_string(fit)};
 }
 
-// The other nodes of a cluster send clients to the ports that this node announced at its start.
+// Moves the client ports. A cluster member cannot change its announced ports, because peers redirect clients there.
 Status ChangePorts(const Config& config, Components* parts) {
   const PortNumbers ports = PortsOf(config);
   const membership::ClientAddress now =
@@ -159,7 +159,7 @@ Status ChangePorts(const Config& config, Components* parts) {
             "the other nodes send clients to the old port; change it in the configuration file and "
             "restart this node"};
   }
-  // A port that closes comes first, because the other kind may take its number.
+  // If the TLS port closes, handle it first, because the plain port may take its number.
   std::array kinds = {PortKind::kPlain, PortKind::kTls};
   if (ports[PortKind::kTls] == 0) std::swap(kinds[0], kinds[1]);
   for (const PortKind kind : kinds) {
@@ -171,7 +171,7 @@ Status ChangePorts(const Config& config, Components* parts) {
   return {};
 }
 
-// Each of these can fail, so they run only if CONFIG SET names their options.
+// Registers the changes that can fail. They run only if CONFIG SET names their options.
 void BindListeners(Config* config, Components* parts) {
   config->OnChange({"maxclients"}, [parts](const Config& c) { return CheckMaxClients(c, *parts); });
   // A new TLS port needs its certificates first.
@@ -273,7 +273,7 @@ Status CheckWriteAccess(const Config& config) {
               config.Where(option) + ": cannot be written to: " + std::strerror(error)};
     }
   }
-  // A start creates the other folders, but not this one.
+  // The server creates the folders above when it starts, but not the socket's folder.
   const std::string socket = config.GetText("unixsocket");
   if (!socket.empty() && !storage::IsDirectory(storage::ParentPath(socket)))
     return {StatusCode::kConfig, config.Where("unixsocket") + ": its folder does not exist"};
@@ -290,7 +290,7 @@ Status CheckFolders(const Config& config) {
       return {StatusCode::kConfig, config.Where(option) + ": " + std::string(s.message()) +
                                        "; allowed: a folder that this user may create or write to"};
     }
-    // Clients choose the names of backups.
+    // Clients choose the names of backups, so they could overwrite the server's files in a shared folder.
     if (storage::IsSameFile(folder, BackupFolder(config))) {
       return {StatusCode::kConfig,
               config.Where("storage.backup-dir") +
@@ -346,7 +346,7 @@ void BindSettings(Config* config, Server* server) {
                  [parts](const auto& o) { parts->client_settings.SetOptions(o); });
   config->Follow(connection::PriorityRows, [parts](const auto& o) {
     parts->client_settings.SetDefaultPriorities(o);
-    parts->users.Touch();  // Sessions cache the level of their user.
+    parts->users.Touch();  // Sessions cache their user's priority.
   });
   config->OnChange(membership::MemberRows,
                    [parts](const auto& o) { parts->membership.SetOptions(o); });
@@ -377,7 +377,7 @@ void BindSettings(Config* config, Server* server) {
 
 namespace kiwi::config {
 
-// The order decides that of the sections, and of the options in each section.
+// The order of the calls is the order of the sections, and of the options in each section.
 void AddFeatureOptions(TableBuilder* table) {
   table->Add(server::AcceptorRows);
   table->Add(tls::StoreRows);

@@ -59,7 +59,7 @@ ServerOptions MakeServerOptions(const config::Config& config);
 // Adds the node's id, its peers and, if raft.port is set, `cluster`. Returns kConfig if the data directory belongs to
 // another node.
 Status SetUpCluster(const config::Config& config, ServerOptions* options);
-// Calls both, and checks the users, hosts, commands and files that the options name. Writes no file.
+// Calls MakeServerOptions and SetUpCluster, and checks the users, hosts, commands and files named. Writes no file.
 Result<ServerOptions> CheckedServerOptions(const config::Config& config);
 
 // Returns kConfig if this user may not write the data or the log files. Writes nothing.

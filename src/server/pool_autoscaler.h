@@ -26,7 +26,7 @@ struct AutoscalerOptions {
 };
 
 config::Rows AutoscalerRows(AutoscalerOptions& o);
-// Limits the event loops to the cores, and copies the timing that the rows set from the network pool to the storage pool.
+// Caps the event loops at the number of cores. Copies the timing options from the network pool to the storage pool.
 AutoscalerOptions CompleteAutoscalerOptions(AutoscalerOptions options);
 
 // The autoscaler's latest observations and decisions.

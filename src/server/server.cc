@@ -21,7 +21,7 @@ bool HasOtherVoters(Components& parts) {
   return parts.engine->node().membership().voters.size() > 1;
 }
 
-// Until a restarted member of a shard has heard from its cluster, clients wait in the backlog instead of failing.
+// Returns false while clients should wait in the backlog: just before a restart, or briefly until the shard's check-in.
 bool AcceptsClients(Components& parts, int64_t started_ns) {
   const bool awaits_check_in =
       !parts.client_gate.checked_in() && parts.client_gate.state() == identity::State::kWaiting &&
@@ -29,8 +29,8 @@ bool AcceptsClients(Components& parts, int64_t started_ns) {
   return !awaits_check_in && !parts.membership.identity.ExpectsRestart();
 }
 
-// Cluster clients learn of a handover only by MOVED, and fail the commands that a closed connection leaves unanswered.
-// So a node that has stepped down keeps redirecting until they have left.
+// Keeps redirecting clients after stepping down, until they send nothing more (at most 1 s). Cluster clients learn
+// of a handover only by MOVED, and fail the commands that a closed connection leaves unanswered.
 void AwaitQuiet(Components& parts, int64_t deadline_ns) {
   if (!parts.options.cluster_enabled || !HasOtherVoters(parts)) return;
   deadline_ns = std::min(deadline_ns, parts.clock->MonotonicNs() + kRedirectNsMax);
@@ -66,7 +66,7 @@ void Server::FollowUsers() {
   parts_.users.SetOnChanged([this](const acl::AclUser& user, const acl::AclUser* now) {
     parts_.pubsub.OnUserChanged();
     const int64_t now_ms = parts_.clock->MonotonicNs() / 1'000'000;
-    // A subscriber sends no further command, so its provisional login would never be checked again.
+    // Close the changed user's unconfirmed logins: a subscriber sends no further command that would recheck them.
     if (now != nullptr && now->digest != user.digest && !now->open()) {
       const auto confirmed = [](uint64_t, const connection::ClientRecord& client) {
         return !client.Has(connection::ClientRecord::kUnconfirmedAccess);

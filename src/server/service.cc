@@ -104,7 +104,7 @@ Status Service::AnnounceReady() {
 
 void Service::AnnounceStopping() const { NotifySystemd("STOPPING=1"); }
 
-// As in Redis, the server also runs without the file.
+// As in Redis, failing to write the pid file is only a warning.
 void Service::WritePidFile() {
   const std::string& path = options_.pid_file;
   if (path.empty()) return;

@@ -301,7 +301,7 @@ void AddChannelStats(const runtime::PriorityChannel& channel, const metrics::Row
 
 // --- settings and faults ---
 
-// Returns one line with the conditions of this node that an operator must end.
+// Returns one line with the problems of this node that need an operator.
 std::string Warnings(Components& parts) {
   std::vector<std::string> warnings;
   if (const std::string fault = parts.backups.key_watch.fault(); !fault.empty()) {

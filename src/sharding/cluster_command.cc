@@ -98,7 +98,7 @@ uint32_t TagOfSlot(uint32_t slot) {
   return tags[slot];
 }
 
-// Returns a name for the order of the keys within a slot. It does not reveal the seed.
+// Returns an id of this keyspace's scan order, which depends on the hash seed. The id does not reveal the seed.
 std::string NameOfKeyOrder(const keyspace::Keyspace& keyspace) {
   return std::to_string(Hash64("order", keyspace.hash_seed()) >> 32);
 }
@@ -639,7 +639,7 @@ void RefuseMembers(Context& ctx) {
 }
 void RefuseRoles(Context& ctx) { Refuse(ctx, "To change the leader, use RAFT.TRANSFER_LEADER"); }
 void RefuseEpochs(Context& ctx) { Refuse(ctx, "Epochs are Raft terms and cannot be set"); }
-// The membership is in the log and in every checkpoint.
+// There is nothing to save: the membership is in the log and in every checkpoint.
 void SaveConfig(Context& ctx) {
   if (Enabled(ctx)) ctx.reply.Ok();
 }

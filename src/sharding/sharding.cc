@@ -345,7 +345,7 @@ void AddShardOverview(const ShardInfo& info, const ShardSummary& summary, const 
 // because their total would grow with the square of the number of nodes.
 void AddOverview(const KnownShards& known, const std::vector<NodeHealth>& healths,
                  const metrics::Rows& rows) {
-  AddShardOverview({}, {}, {}, rows.If(false));  // Names the families if there is no shard.
+  AddShardOverview({}, {}, {}, rows.If(false));  // Declares the metric families.
   const Directory& directory = known.state->directory;
   for (size_t i = 0; i < directory.shards.size(); ++i) {
     const ShardInfo& info = directory.shards[i];
@@ -384,7 +384,7 @@ void AddShardStats(Sharding* sharding, metrics::Report& out) {
   const metrics::Rows rows =
       metrics::Rows(out, metrics::kInfoRaft | metrics::kPageShard).If(sharded);
   const metrics::Rows overview(out, metrics::kPageOverview);
-  // A node without shards names the families, but has no fields and no samples.
+  // A node without shards declares the metric families, but has no fields and no samples.
   if (!overview && !(sharded ? static_cast<bool>(rows) : rows.in_metrics())) return;
   ShardFigures figures = sharded ? sharding->ReadFigures() : ShardFigures();
   if (!sharded) figures.known.state = std::make_shared<ShardState>();

@@ -40,8 +40,8 @@ void VitalsMeter::Refresh() {
   const auto limit =
       static_cast<uint64_t>(local_.keyspace->Get(&keyspace::KeyspaceOptions::maxmemory));
   vitals.maxmemory = {limit, limit - std::min(limit, local_.keyspace->memory_bytes())};
-  // The planner counts all data of a cache as free room, so a few keys with a TTL must not make
-  // this node a cache.
+  // The planner counts all data of an evicting node as free room, so require that at least half
+  // of the data is evictable. A few keys with a TTL are not enough.
   vitals.evicts = EvictableShare(*local_.keyspace) >= 0.5;
   // Followers measure too, because they may lead before the next call.
   std::vector<uint64_t> slot_bytes;
@@ -91,7 +91,7 @@ Vitals VitalsMeter::Read() const {
 SlotSizes VitalsMeter::ReadSizes() const {
   SlotSizes sizes{.slots = local_.store->state()->owned};
   MutexLock lock(mu_);
-  // The planner waits while the shards list fewer slots than there are.
+  // Report no slots before the first measurement. The planner waits until all slots are reported.
   if (slot_bytes_.empty()) return {};
   for (const auto [first, last] : sizes.slots.ranges()) {
     sizes.bytes.insert(sizes.bytes.end(), slot_bytes_.begin() + first,

@@ -38,8 +38,8 @@ class VitalsMeter {
   // Takes a new measurement. Call about once a second, always on the same thread.
   void Refresh() KIWI_EXCLUDES(mu_);
 
-  // These two combine the last measurement with the shard's current state. They are thread-safe,
-  // and never wait.
+  // Read and ReadSizes combine the last measurement with the shard's current state. They are
+  // thread-safe, and never wait.
   Vitals Read() const KIWI_EXCLUDES(mu_);
   SlotSizes ReadSizes() const KIWI_EXCLUDES(mu_);
 
@@ -78,9 +78,9 @@ class BalancerAgent {
   Status Start();
   void Stop() { thread_.Stop(); }
 
-  // These two never wait.
+  // vitals() and score() never wait.
   Vitals vitals() const { return meter_.Read(); }
-  // Returns this node's health score. While the first shard has no leader, it lacks the comparison with peers.
+  // Returns this node's health score. While shard 1 has no leader, the score omits the comparison with other nodes.
   int score() const KIWI_EXCLUDES(mu_);
 
  private:
@@ -94,8 +94,8 @@ class BalancerAgent {
   const Collaborators parts_;
   VitalsMeter meter_;
   mutable Mutex mu_;
-  // The balancer's score for this node, and its monotonic expiry. It is sent each second while it
-  // is below 100.
+  // The balancer's score for this node, and the monotonic time at which it expires. The balancer sends
+  // the score each second while it is below 100.
   int told_score_ KIWI_GUARDED_BY(mu_) = 100;
   int64_t told_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
   ServiceThread thread_;

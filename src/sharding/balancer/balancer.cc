@@ -159,10 +159,10 @@ void Balancer::Balance(Snapshot* snapshot, const std::vector<ShardSurvey>& shard
   if (decision.action && local_.store->state()->directory.balancing) Begin(*decision.action);
 }
 
-// Each fetch adds a shard to the sizes, so the loop ends.
+// Plans the next action, fetching slot sizes on demand. The loop ends, because each shard is fetched at most once.
 Decision Balancer::Decide(Snapshot* snapshot, const std::vector<ShardSurvey>& shards,
                           const Policy& policy) {
-  // A shard that does not serve may be about to be recovered, and moved slots would spoil that.
+  // Plan nothing while a shard is down: it may be about to be recovered, and moving slots would interfere.
   for (const ShardSurvey& shard : shards) {
     if (shard.Leader() == nullptr)
       return {.obstacle = ShardName(shard.info->id) + " does not serve"};
@@ -188,7 +188,7 @@ Status Balancer::FetchSizes(ShardId shard, Snapshot* snapshot) {
 
 // --- Actions ---
 
-// Even an action on the directory goes to the shard's leader, which confirms the members.
+// Sends the action to the shard's leader. Even a pure directory change goes there, so that the members are verified.
 void Balancer::Begin(const Action& action) {
   KIWI_LOG(kInfo, "the balancer acts action={} description=\"{}\"", action.name(),
            action.description);

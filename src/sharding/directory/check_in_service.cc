@@ -69,8 +69,8 @@ CheckInService::CheckInService(const LocalShard& local, Host host)
   });
 }
 
-// Only the applied log shows whether shard 1 has a witness. A sole voter has applied its log by
-// now.
+// Shard 1 may serve at once only if its applied log shows no witness. Only a sole voter has applied
+// its whole log at this point.
 Status CheckInService::Start(bool bootstrap) {
   bootstrap_ = bootstrap;
   KIWI_RETURN_IF_ERROR(CheckBootstrap(bootstrap_, HasWitness()));
@@ -125,8 +125,8 @@ bool CheckInService::HasWitness() const {
   return WitnessOf(local_.self->group().shard, local_.store->state()->directory) != kNoShard;
 }
 
-// Disks from before the second shard name no witness, so wait a while for other shards to call. A
-// group in its first term cannot have been rolled back.
+// Returns true shortly after the start, while other shards may still call: a disk rolled back to before the
+// second shard knows of none. A group in its first term cannot have been rolled back.
 bool CheckInService::MayHaveForgottenShards() const {
   return !bootstrap_ && local_.self->leadership().term > 1 &&
          local_.NowMs() - started_ms_ < kListenForShardsMs;
@@ -184,8 +184,8 @@ Status CheckInService::CheckIn() {
           fmt::format("its witness, shard {}, has not confirmed that this shard is up to date ({})",
                       witness, status.message()),
           identity::Advice::kRecover});
-  // Meanwhile, let each shard in turn object. That includes this one, which then looks for copies
-  // of itself.
+  // While the witness is silent, ask one other shard per attempt, because any shard may object. Asking this
+  // shard itself makes it look for copies of itself.
   const std::vector<ShardInfo>& shards = own.state.directory.shards;
   if (const ShardId other = shards.empty() ? witness : shards[turn_++ % shards.size()].id;
       other != witness)
@@ -203,7 +203,7 @@ Status CheckInService::Ask(const Standing& own, ShardId other, int64_t timeout_m
     KIWI_ASSIGN_OR_RETURN(const Standing now, Present());
     if (now != own) return {};
   }
-  // The witness must have the new epochs before the shard serves, so it is asked again.
+  // Log the new slot epochs, but do not serve yet: the witness must first get them in the next check-in.
   if (testimony.verdict.state == State::kServing && own.state.unsettled)
     return local_.LogIfNew(SettleSlots{}).status();
   if (testimony.users.version > local_.store->users_version())
@@ -221,15 +221,15 @@ void CheckInService::Watch() {
     host_.bar({{.cluster_id = group.cluster_id, .shard = group.shard, .generation = successor}});
   }
   if (const Status status = CheckBootstrap(bootstrap_, HasWitness()); !status.ok()) {
-    local_.node->driver().Retire();  // As leader, it would stop its whole shard.
+    local_.node->driver().Retire();  // As leader, it would block its shard.
     return Settle({State::kBarred, std::string(status.message())});
   }
   AskGroup();
 }
 
-// A follower adopts its leader's condition. A waiting leader adopts that of a serving follower that
-// has accepted its log. A leader without cluster mode refuses the call; then only the applied log
-// shows that there are no shards.
+// A follower adopts its leader's condition. A waiting leader adopts that of a serving follower that has
+// accepted its log. A leader without cluster-enabled refuses the call; the follower then serves if its
+// applied log shows that there are no other shards.
 void CheckInService::AskGroup() {
   const bool waits = condition().state == State::kWaiting;
   if (!waits && (local_.node->is_leader() || !HasWitness())) return;
@@ -269,7 +269,7 @@ Result<std::string> CheckInService::Testify(const std::string& request) {
   if (const Condition now = condition(); now.state >= State::kBehind)
     return Status(StatusCode::kBusy, "it is " + std::string(NameOf(now.state)) + " itself");
 
-  // Look for copies first. A copy may be behind too, but recovering it would end the original.
+  // Prefer the verdict on copies: a copy may also be behind, but recovering it would bar the original shard.
   const std::vector<Address> places = PlacesOfCopies(subject, own.state.directory);
   const Condition of_copies =
       JudgeCopies(subject, own.state.directory, identity::Survey(*local_.nodes, places));

@@ -292,8 +292,8 @@ Result<ShardId> DirectoryService::Order(const ShardOrder& order) {
   return DecodeMessage<ShardId>(reply);
 }
 
-// The first shard logs nothing until it serves: each change raises its version, which could hide
-// that it is behind.
+// The first shard logs nothing until it serves: each change raises the directory's version, which
+// could hide that the shard's disks are an older copy.
 void DirectoryService::LogReportedChanges() {
   for (const DirectoryChange& change : reporter_.TakeChanges()) {
     if (!local_.node->is_leader() || (local_.store->state()->id == kFirstShard && !local_.serves()))
@@ -404,7 +404,7 @@ Result<ShardId> DirectoryService::Serve(const RemoveShard& request, const Actor&
   const ForgetShard forget = {.shard = id, .directory = state.directory};
   const UnlistShard unlist = {.shard = id, .expected_version = state.directory.version};
   KIWI_RETURN_IF_ERROR(ApplyDirectoryChange(state, unlist));
-  // This entry changes nothing, but checks the user before other shards act.
+  // Log a no-op as the actor, so that the user's rights are checked before other shards act.
   KIWI_RETURN_IF_ERROR(local_.LogDurably(CreateDirectory(), actor));
   if (forget.directory.Find(id) == nullptr) return id;
 

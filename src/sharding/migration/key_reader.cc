@@ -25,8 +25,8 @@ constexpr size_t kResentBytesMax = 1024;
 
 uint64_t BytesOfName(std::string_view key) { return key.size() + 64; }
 
-// With lower limits the target may have converted it to a tree, which stores the score -0
-// differently.
+// Returns true for a sorted set in its packed encoding, whose writes must not be repeated as commands: a target
+// with lower limits may hold it as a tree, which stores the score -0 differently.
 bool IsPackedZset(const keyspace::Object& object) {
   return object.type() == keyspace::Type::kZset && object.encoding() != keyspace::kZsetTree;
 }
@@ -65,7 +65,7 @@ uint64_t KeyReader::Bytes() const {
 void KeyReader::BeginWrite(const keyspace::Db& db) {
   const keyspace::Cause& cause = *db.access().cause;
   const commands::Command& command = *commands::CommandTable::Get().FindByName(cause.command);
-  // Only the server's removal of expired fields is internal and has noted effects.
+  // This combination of flags identifies the server's own removal of expired hash fields.
   const bool sweeps =
       command.Is(commands::kInternal) && command.spec->effect == commands::effects::AsNoted;
   route_ = sweeps && db.index() == 0 ? Route::kExpiredFields : Route::kValues;
@@ -121,7 +121,7 @@ void KeyReader::EndWrite(const keyspace::Db& db, bool complete) {
     for (const std::string_view key : keys_) MakeStale(key);
     return;
   }
-  // A random write to a set, such as SPOP, has recorded its deterministic effect.
+  // For a random write to a set, such as SPOP, send the deterministic effect that it has recorded.
   if (commands::CommandTable::Get().FindByName(cause.command)->spec->group ==
           commands::Group::kSet &&
       cause.effects != nullptr && !cause.effects->empty()) {
@@ -180,7 +180,7 @@ void KeyReader::MakeCurrent(std::string_view key) {
     Charge(BytesOfName(key));
   }
   Item item = ReadKey(key, StoredKeys().FindNoTouch(key));
-  // A held value shares the key's memory. Only keys that are replaced repeatedly leave copies.
+  // A queued large value shares the keyspace's memory, so it is free the first time. Later ones may be copies.
   const uint64_t shared =
       item.pieces && !again ? std::min(item.growth_bytes, shared_bytes_left_) : 0;
   shared_bytes_left_ -= shared;

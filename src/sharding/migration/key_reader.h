@@ -124,7 +124,7 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   std::deque<Item> queue_ KIWI_GUARDED_BY(mu_);
   uint64_t backlog_bytes_ KIWI_GUARDED_BY(mu_) = 0;  // memory of the key sets and queued writes
   uint64_t backlog_bytes_max_ KIWI_GUARDED_BY(mu_) = 0;
-  // Held values share memory with their keys. They are charged only beyond the slots' initial size.
+  // Bytes of large values that may still be queued without charge, since they share memory with the keyspace.
   uint64_t shared_bytes_left_ KIWI_GUARDED_BY(mu_) = 0;
   Status error_ KIWI_GUARDED_BY(mu_);  // After an error no key is current.
 };

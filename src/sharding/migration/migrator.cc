@@ -132,8 +132,8 @@ Status Export::Copy() {
   KIWI_RETURN_IF_ERROR(SendRound());
   AwaitResume(Phase::kCopying);
   for (;;) {
-    // Check that the witness answers, or the slots would stay down after the commit. Before the
-    // commit, this step changes nothing.
+    // Check that the witness answers, or the slots would stay unavailable after the commit. The witness
+    // ignores this step for a migration that is not committed.
     KIWI_RETURN_IF_ERROR(channel_.SendToWitness(migration_));
     KIWI_RETURN_IF_ERROR(CatchUp());
     if (controls_.gate.Enter(channel_.NowMs())) return {};
@@ -287,7 +287,7 @@ Status Migrator::Cancel() {
   return local_.store->Execute(commands::MakeStepCommand({StepKind::kCancel}));
 }
 
-// A migration leaves the gate only after its commit is applied, so the gate is read before the state.
+// Reads the gate before the state, so no handover is missed: a migration leaves the gate after its commit is applied.
 Status Migrator::Hold(uint64_t id, int64_t duration_ms) {
   const int64_t now_ms = channel_.NowMs();
   KIWI_RETURN_IF_ERROR(controls_.gate.Hold(id, now_ms, now_ms + duration_ms));
@@ -318,7 +318,7 @@ void Migrator::RunCurrentExport() {
     Export(local_, &exporter_, *migration, &controls_).Run();
 }
 
-// Clients wait for committed migrations, so those come first.
+// Finishes committed migrations before aborted ones, because clients are waiting for their slots.
 void Migrator::FinishDecided() {
   constexpr int64_t kRetryMs = 2000;
   if (!local_.node->is_leader() || !local_.serves()) return;

@@ -36,7 +36,7 @@ Channel::Pending Channel::Send(const StepRequest& request, std::string_view keys
   return local_.waiter->SendToLeader(to, method, std::move(bytes), timeout_ms);
 }
 
-// A target that is the witness logs the commit when it activates.
+// Does nothing if the witness is the target, which logs the commit anyway when it activates the slots.
 Status Channel::SendToWitness(const Migration& migration) const {
   constexpr int64_t kTimeoutMs = 2000;
   const ShardId witness = WitnessOf(migration.source, local_.store->state()->directory);
@@ -182,8 +182,8 @@ void StepServer::Purge() {
   });
 }
 
-// The source ends each migration that it remembers. This handles a source that is gone, or has lost
-// its log.
+// Asks the source about an idle import, and gives it up after ten minutes of silent copying. This matters only
+// if the source is gone or has lost its log, because otherwise the source ends the migration.
 void StepServer::WatchImport(const Migration& import) {
   constexpr int64_t kInquireMs = 5000;
   constexpr int64_t kAbandonMs = 600'000;

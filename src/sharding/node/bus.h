@@ -58,7 +58,7 @@ class Self {
   // Returns true once this node knows that it was removed, or that its generation has ended. Takes
   // no lock.
   virtual bool barred() const = 0;
-  // These take the lock of the Raft core.
+  // group, leadership and peers take the lock of the Raft core.
   virtual Group group() const = 0;
   virtual Leadership leadership() const = 0;
   virtual std::vector<Address> peers() const = 0;  // the other members of the shard
@@ -152,7 +152,7 @@ class Bus final : private raft::Callee {
   // Returns a later generation of this shard, if another node has named one since the last call,
   // and otherwise 0.
   uint64_t TakeSuccessor() { return successor_->exchange(0); }
-  // Returns the last caller from another shard while this node knew no other shard.
+  // Returns the last node of another shard that called while this node's directory listed no other shard.
   std::optional<Address> LastCaller() const KIWI_EXCLUDES(mu_);
 
  private:
@@ -173,8 +173,8 @@ class Bus final : private raft::Callee {
   std::function<void(ShardId)> watch_;
 };
 
-// Refuses all requests in a node without cluster mode. Its disk may be older than the cluster's other shards, and only
-// their calls can tell.
+// Refuses all requests on a node without cluster-enabled. It reports the callers, because a disk from before the
+// cluster had shards learns only from their calls that it belongs to a shard.
 class RefusingBus final : private raft::Callee {
  public:
   // Receives the group of each caller from another shard, on the transport's thread.

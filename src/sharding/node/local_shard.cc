@@ -84,7 +84,7 @@ Status Waiter::AwaitApplied() {
   return Await(pending).status();
 }
 
-// The commit index covers the entry that this node is still applying.
+// Waits for the commit index, not the applied index, so that the entry being applied is included.
 Status Waiter::AwaitSynced(int64_t timeout_ms) {
   const raft::LogIndex index = node_.GetStatus().commit_index;
   if (Poll(timeout_ms, /*pause_ms_max=*/1, [&] { return node_.replicas().MajoritySynced(index); }))

@@ -40,7 +40,7 @@ class Waiter {
   // Makes all current and later waits fail with kUnavailable. Their requests may still take effect.
   void Interrupt() { interrupted_ = true; }
 
-  // These return the results of Router::CallLeader and Store::ProposeFor.
+  // CallLeader and Log wait for the results of Router::CallLeader and Store::ProposeFor.
   Result<std::string> CallLeader(ShardId shard, Method method, std::string request,
                                  int64_t timeout_ms);
   Status Log(const std::vector<std::string>& args, const Actor& actor = {});
@@ -94,7 +94,7 @@ struct LocalShard {
   identity::Nodes* nodes = nullptr;
   const std::atomic<bool>* serving = nullptr;
 
-  // A shard that has not checked in may be an older copy. It acts only as a witness.
+  // False until the shard has checked in, because it may be an older copy. Until then it acts only as a witness.
   bool serves() const { return *serving; }
   Status CheckServes() const;  // Returns kBusy unless serves().
   // Returns the shared state, with version 0 while a new cluster lacks its configured users. Waits

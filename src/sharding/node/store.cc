@@ -9,7 +9,7 @@
 namespace kiwi::shard {
 namespace {
 
-// Drops the first word of an error, and maps its code to those that the callers retry.
+// Converts a write's result to the codes that Store::Propose documents, without the error's first word.
 Status StatusOfReply(const request::WriteResult& reply) {
   if (reply.ok()) return {};
   StatusCode code = reply.status().code();

@@ -83,7 +83,7 @@ Status PublishSender::Start() {
 
 void PublishSender::NoteState() {
   const std::shared_ptr<const ShardState> state = local_.self->state();
-  // A shard that is not listed misses changes of users, so its clients must not reach the others.
+  // A shard that the directory does not list misses changes of users, so it must not relay its clients' messages.
   active_ = state->directory.Find(state->id) != nullptr && state->directory.shards.size() > 1;
 }
 
@@ -187,7 +187,7 @@ constexpr int64_t kSkipMemberMs = 50;
 PublishReceiver::PublishReceiver(const LocalShard& local, pubsub::Pubsub* pubsub)
     : local_(local), pubsub_(*pubsub) {
   local_.bus->Handle(Method::kPublish, [this](const std::string& request, const Bus::Reply& reply) {
-    // The subscribers of a shard that does not serve may be users that were deleted.
+    // Refuse the batch unless the shard serves: its users may be out of date, and a deleted one may be subscribed.
     reply(local_.serves() ? OnBatch(request) : local_.CheckServes());
   });
 }

@@ -128,7 +128,7 @@ constexpr int64_t kRetryPauseNs = 100'000'000;
 // A shard that is up to date is asked again, because it may lose the end of its log or be restored.
 constexpr int64_t kRecheckPauseNs = 2'000'000'000;
 
-// The state must fit into one request. Small changes always pass, so that one can delete and revoke.
+// The state must fit into one request. Small changes are exempt, so that users can still be deleted or restricted.
 constexpr size_t kStateBytesMax = 32 << 20;
 constexpr size_t kSmallChangeBytes = 1024;
 
@@ -179,7 +179,7 @@ void Distributor::OnChange(const std::string& request, const Bus::Reply& reply) 
   local_.node->WakeLog();
 }
 
-// A shard that has not checked in accepts no copy, because that would hide that it is behind.
+// A shard that has not checked in accepts no copy: the higher version would hide that its disks are an older copy.
 void Distributor::OnCopy(const std::string& request, const Bus::Reply& reply) {
   const Result<SharedCopy> copy = DecodeMessage<SharedCopy>(request);
   const auto done = [this, reply](const Status& status) {

@@ -26,7 +26,7 @@ class ChangeForwarder final : public commands::SharedView {
 
  private:
   Status AwaitFirstShard();
-  // Returns the shards that lack the version after the wait, or an empty string.
+  // Waits until all shards have the version. Returns the names of those that still lack it, or an empty string.
   std::string AwaitShards(uint64_t version);
   bool AwaitOwnNode(uint64_t version);
   Result<std::vector<ShardId>> AskLacking(uint64_t version);
