@@ -130,7 +130,7 @@ Result<Membership> WithChange(const Membership& current, const ConfChange& chang
     return simple;
   }
   for (const Member& member : change.members) {
-    // It would keep its vote until the joint configuration is left.
+    // A joint change would leave this member a voter, with an empty log, until the joint configuration is left.
     if (BeginsNewLog(current, member) && Contains(current.voters, member.id)) {
       return Invalid("a voter with a new log must become a learner in a change of its own");
     }

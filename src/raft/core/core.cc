@@ -90,7 +90,7 @@ Status Core::Load(const LogReader& log) {
   return Status::Ok();
 }
 
-// After damage, the hard state may be older or newer than the log. It is then corrected and written again.
+// After damage, the hard state may be older or newer than the log. The next Ready then stores a corrected one.
 Status Core::LoadHardState(HardState stored) {
   term_ = durable_term_ = stored.term;
   vote_ = durable_vote_ = stored.vote;
@@ -108,9 +108,9 @@ Status Core::LoadHardState(HardState stored) {
   return Status::Ok();
 }
 
-// True if this node is the only voter, and no other node can lead in its term. The term must be
-// later than the change that left it alone: then any node that missed the change would have needed
-// this node's vote. In the change's own term, the leader that made it may still hold a lease.
+// Returns true if this node is the only voter, and has voted for itself in a later term than that of the last change of
+// voters. No other node can lead then, because one that missed the change would have needed this node's vote. In the
+// term of the change itself, the leader that made the change may still hold a lease.
 bool Core::LedAloneBefore() const {
   return votes_alone() && vote_ == id() && conf_.voters_term < term_;
 }
@@ -207,7 +207,7 @@ void Core::Tick(uint64_t count) {
     TickLeader();
     return;
   }
-  // No other node can become leader, so only an old lease needs waiting for.
+  // The only voter skips the election timeout: it campaigns as soon as a previous leader's lease must have ended.
   if (votes_alone() && role_ == Role::kFollower && !LeaderMayHoldLease()) {
     return Hup(ElectionKind::kVote);
   }
@@ -264,7 +264,7 @@ bool Core::QuorumRecentlyActive() {
   return active;
 }
 
-// Messages about this node's term, vote or log wait until these are durable.
+// Queues a message. One that depends on this node's term, vote or log is held back until that state is durable.
 void Core::Send(Message message) {
   message.from = id();
   if (message.term == 0) message.term = term_;

@@ -113,7 +113,7 @@ class Core {
   // membership change is not applied yet, or the current leader may hold a lease (never in a
   // cluster that always had one voter).
   Status Campaign();
-  // kNotLeader (also during a transfer); kBusy: too many uncommitted bytes, nothing was appended.
+  // Appends an entry. Errors: kNotLeader (also during a transfer); kBusy: too many uncommitted bytes, nothing appended.
   Result<ProposeResult> Propose(Payload data);
   // Returns the status that Propose would return now for a payload of this size.
   Status CanPropose(uint64_t bytes) const;
@@ -124,7 +124,7 @@ class Core {
   // the resulting configuration, which the host persists with the next batch. A change that is
   // already included (replayed after a restart, or covered by a snapshot) has no effect.
   Result<Membership> ApplyConfChange(const ConfChange& change);
-  // kInvalidArgument: the message is malformed or contradicts known facts, and was ignored.
+  // Handles a peer's message. Ignores it and returns kInvalidArgument if it is malformed or contradicts known facts.
   Status Step(Message message);
   // Starts a read, which is answered by a ReadState or a dropped token. kNotLeader if no leader is
   // known.
@@ -155,7 +155,7 @@ class Core {
   // Permanently makes this node a follower without a leader. It ignores all messages and commits
   // nothing more, but still hands out committed entries.
   void Retire();
-  // Commits the whole durable log of a retired node. Requires that its generation has ended.
+  // Commits the whole durable log after Retire. Requires that the node's generation (Membership::generation) has ended.
   void CommitRetired();
 
   bool HasReady() const;
@@ -340,7 +340,7 @@ class Core {
   void SetConf(Membership conf);
   void RebuildProgress();
   void AfterConfChange();
-  // Leaves a joint configuration automatically, if that is due.
+  // Appends the empty change that leaves an auto_leave joint configuration, as soon as the leader may append one.
   void MaybeAppendOwnChange();
   void MaybeConfirmVoters();
   bool MayAppendChange() const;

@@ -7,7 +7,7 @@
 namespace kiwi::raft {
 namespace {
 
-// Divides the first election timeouts after the connection to the leader has broken.
+// After the connection to the leader has broken, the first election timeouts are shorter by this factor.
 constexpr int kHurriedShare = 8;
 
 }  // namespace
@@ -152,9 +152,9 @@ void Core::HandleVote(const Message& m) {
   }
 }
 
-// Vote requests and rejections carry the commit index. A membership takes effect only when applied,
-// so the remaining members may need votes of removed ones until they learn that the change is
-// committed. A removed node that knows this never campaigns, however long its log is.
+// Vote requests and rejections carry the commit index, so that members learn of a committed removal without a leader.
+// Until they apply it they may need the removed node's vote, which it refuses if its log is longer. And once that node
+// knows of its removal, it never campaigns itself, so no node could win.
 void Core::AttachCommitIndex(Message* m) const {
   m->commit = commit_;
   m->context = log_.TermAt(commit_).value_or(0);
@@ -213,7 +213,7 @@ Status Core::StartTransfer(NodeId target) {
   return Status::Ok();
 }
 
-// The target may now be elected regardless of leases, and the message may arrive at any time. So
+// The target's election ignores leases, and this message may be delayed for any length of time. So
 // this leader serves no more lease reads in this term.
 void Core::SendTimeoutNow(NodeId target) {
   lease_void_ = true;

@@ -128,9 +128,9 @@ void Core::MaybeAppendOwnChange() {
     AppendOwn(EntryType::kConfChange, Encoded({}));
 }
 
-// A node's membership is at most one change out of date. So after one more (empty) change, no node
-// uses the previous voters. A cluster of two voters needs this proof to recover from damage
-// (InEveryQuorum).
+// In a cluster of two voters, appends a no-op change after the voters have changed. A node's membership is at most one
+// change out of date, so once the no-op is applied, no node still uses the previous voters. Recovery from damage relies
+// on that (InEveryQuorum).
 void Core::MaybeConfirmVoters() {
   if (HasTwoVoters(conf_) && conf_.voters_term != 0 && MayAppendChange())
     AppendOwn(EntryType::kConfChange, Encoded({.steps = {{ConfChangeType::kUpdate, id()}}}));

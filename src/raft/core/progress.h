@@ -84,7 +84,7 @@ struct Progress {
   bool active_before = false;    // answered between the last two quorum checks
   bool learner = false;
   uint64_t acked_round = 0;  // latest heartbeat round that it answered
-  uint64_t promise_end = 0;  // leader's tick until which it elects no other node
+  uint64_t promise_end = 0;  // The follower elects no other node before this tick of the leader.
   Inflights inflights;
 };
 

@@ -20,7 +20,7 @@ inline size_t Majority(size_t voters) { return voters / 2 + 1; }
 uint64_t MajorityValue(std::span<const NodeId> voters, FunctionRef<uint64_t(NodeId)> value);
 VoteResult MajorityVote(std::span<const NodeId> voters, FunctionRef<Vote(NodeId)> vote);
 
-// Like the above for a configuration that may be joint: both halves must agree.
+// MajorityValue and MajorityVote for a configuration that may be joint: both halves must agree.
 uint64_t QuorumValue(const Membership& conf, FunctionRef<uint64_t(NodeId)> value);
 VoteResult QuorumVote(const Membership& conf, FunctionRef<Vote(NodeId)> vote);
 

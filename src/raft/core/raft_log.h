@@ -63,7 +63,7 @@ class RaftLog {
   // Index up to which everything is durable.
   LogIndex persisted() const { return persisted_; }
   Result<SnapshotMeta> Snapshot() const { return storage_->GetSnapshot(); }
-  // Covers only the entries that were durable at start.
+  // Returns the membership changes from index `from` on. Covers only the entries that were durable at start.
   Result<std::vector<Entry>> ConfChanges(LogIndex from) const {
     return storage_->ConfChanges(from);
   }

@@ -140,15 +140,15 @@ void Core::NotePromise(Progress& pr, const Message& response) {
   pr.promise_end = std::max(pr.promise_end, sent + ticks);
 }
 
-// Returns how many ticks pass within a promise, even if this node's clock is slow.
+// Returns a number of ticks that lasts at most `promise_ms` of real time, even if this node's clock is slow.
 uint64_t Core::LeaseTicks(uint64_t promise_ms) const {
   const int drift = KIWI_MUTANT(kLeaseIgnoresSkew) ? 0 : options_.clock_drift_percent;
   return promise_ms * static_cast<uint64_t>(100 - drift) /
          static_cast<uint64_t>(100 * options_.tick_ms);
 }
 
-// This node is the only quorum, and has voted for itself since it became the only voter. So no
-// other node leads, and its next term would commit the same entries.
+// Committing without an election is safe here: this node has voted for itself since it became the only voter, so no
+// other node leads, and this node's next term would commit the same entries.
 void Core::CommitAlone() {
   if (!LedAloneBefore() || recovery_ || retired_) return;
   LogIndex end = log_.persisted();

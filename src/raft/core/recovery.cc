@@ -71,9 +71,9 @@ void Core::HandleRecovery(const Message& m) {
   Send(std::move(response));
 }
 
-// Appends one barrier entry per recovery, and returns true once the request may be answered. Even a
-// node that knows its term needs the entry: it stores the commit index with it, and so cannot
-// revert to an older membership.
+// Appends one barrier entry per recovery, and returns true once the request may be answered. Even a follower that knows
+// its term needs the barrier: it stores the commit index along with that entry, so a restart cannot
+// take it back to an older membership.
 bool Core::PassBarrier(Progress& pr, const Message& request) {
   if (pr.barrier == 0 || pr.recovery_nonce != request.context) {
     if (transferee_ != kNoNode) return false;

@@ -329,7 +329,7 @@ void Core::HandleAppendResponse(const Message& m) {
   if (LacksEntry(committed, committed_term))
     return OnFollowerDiverged(*pr, committed, committed_term);
   if (m.index > log_.LastIndex()) return;   // The response is about another log.
-  if (m.index < pr->snapshot_from) return;  // Only the snapshot's acknowledgement counts.
+  if (m.index < pr->snapshot_from) return;  // The follower still needs its snapshot.
   if (m.reject) {
     LogIndex hint = std::min(m.reject_hint, log_.LastIndex());
     // The follower's last possible match has log_term, so skip all entries of later terms. This

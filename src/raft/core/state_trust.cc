@@ -19,7 +19,7 @@ bool Core::AwaitsReplacement() const {
   return ReplacesState() && log_.LastTerm() == term_ && log_.LastIndex() > handed_out_;
 }
 
-// The request also acknowledges the whole log. Its last entry is of the leader's term, so the logs match.
+// Asks the leader for a snapshot. This also acknowledges the whole log, whose last entry is of the leader's term.
 void Core::RequestReplacement() {
   if (!ReplacesState() || log_.LastTerm() != term_) return;
   Message m;
@@ -36,7 +36,7 @@ void Core::RequestReplacement() {
 void Core::HandleReplacementRequest(Progress& pr, const Message& m) {
   if (m.index < own_from_ || m.index > log_.LastIndex()) return;
   if (m.index <= m.commit) {
-    // The follower has applied all its entries. Append one, because an idle cluster would not.
+    // The follower needs an unapplied entry before it can take a snapshot. Append one, in case no client writes.
     if (m.index == log_.LastIndex() && transferee_ == kNoNode)
       AppendOwn(EntryType::kNormal, nullptr);
     return;

@@ -29,7 +29,7 @@ Status Core::Check(const Message& m) const {
   if (m.from == kNoNode || m.from == id() || m.to != id())
     return Malformed("wrong sender or target");
   if (m.term == 0) return Malformed("no term");
-  // Such values are unreachable, and could overflow.
+  // No real cluster gets this far, and arithmetic on such values could overflow.
   if (m.term > kCounterMax || m.index > kCounterMax || m.snapshot.index > kCounterMax) {
     return Malformed("an impossible term or index");
   }

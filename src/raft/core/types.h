@@ -90,7 +90,7 @@ struct Membership {
   // Term of the entry that last changed the voters. 0 if none did, or if there are two voters and a
   // later change has confirmed them (Core::MaybeConfirmVoters).
   Term voters_term = 0;
-  // These three identify the Raft group, and never change within it (docs/decisions/080).
+  // cluster_id, shard and generation identify the Raft group, and never change within it (docs/decisions/080).
   uint64_t cluster_id = 0;
   uint32_t shard = 1;
   uint64_t generation = 0;

@@ -22,7 +22,7 @@ constexpr int64_t kWorkerApplyNs = 20'000'000;
 constexpr uint64_t kRereadBytes = 4 << 20;
 constexpr int64_t kNoBudget = std::numeric_limits<int64_t>::max();
 
-// Reads no clock before the second entry, because most callers find only one.
+// Time limit for a run of entries. Reads no clock before the second entry, because most callers apply only one.
 class ApplyBudget {
  public:
   explicit ApplyBudget(int64_t ns) : ns_(static_cast<uint64_t>(ns)) {}
@@ -238,7 +238,7 @@ void ApplyScheduler::Reread() {
   Result<std::vector<Entry>> entries =
       parts_.log->Entries(parts_.applied->index() + 1, tracker_.seen() + 1, kRereadBytes);
   if (!entries.ok()) {
-    // A snapshot that has replaced the entries is about to be installed.
+    // kCompacted is no failure: a snapshot has replaced the entries, and is about to be installed.
     if (entries.status().code() != StatusCode::kCompacted)
       parts_.driver->SetStorageStatus(entries.status());
     return;
@@ -275,7 +275,7 @@ void ApplyScheduler::LookForDueWork() {
 
 void ApplyScheduler::RequestCheckpoint(MayBlock may_block) {
   (void)parts_.checkpoints->Request();
-  // If another thread holds the lock, it may already have made its last check.
+  // A thread that holds the lock may be past its last CheckpointDue call, so a worker must check again.
   if (may_block == MayBlock::kNo || !mu_.TryLock()) return parts_.schedule_worker();
   MaybeBeginCheckpoint(MayBlock::kYes);
   mu_.Unlock();

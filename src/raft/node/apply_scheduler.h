@@ -61,7 +61,7 @@ class ApplyScheduler {
   // `given_up` is set or the node stops; the checkpoint itself continues.
   Status WaitCheckpoint(const std::atomic<bool>& given_up = std::atomic<bool>(false))
       KIWI_EXCLUDES(mu_);
-  // Call a few times a second, so that an idle node notices when a checkpoint or a mark is due.
+  // Call a few times a second, so that an idle node notices when a checkpoint or a new ApplyMark must be written.
   void LookForDueWork() KIWI_EXCLUDES(mu_);
 
   const metrics::HistogramCell<metrics::CoarseBuckets>& apply_times() const { return apply_times_; }

@@ -203,7 +203,7 @@ Status CheckpointScheduler::RunPaced(LogIndex index) {
     pacer.Update(saved_bytes, log_bytes_.load());
     if (AllowLogBytes(pacer.LogBytesAllowed())) slowed_writes = true;
     MutexLock lock(mu_);
-    // Bulk proposals wait while the log is crowded.
+    // Never pause while the log is crowded, because bulk proposals are then waiting for this checkpoint.
     return log_crowded() ? 0 : pacer.PauseNs(policy_.bytes_per_second, clock_->MonotonicNs());
   });
   AllowLogBytes(kUnlimited);
@@ -214,7 +214,7 @@ Status CheckpointScheduler::RunPaced(LogIndex index) {
   return status;
 }
 
-// Returns true if writers had reached the previous limit.
+// Sets the size up to which writers may fill the log. Wakes them and returns true if they had reached the old limit.
 bool CheckpointScheduler::AllowLogBytes(uint64_t bytes) {
   const uint64_t previous = log_bytes_allowed_.exchange(bytes);
   if (log_bytes_.load() < previous) return false;

@@ -77,7 +77,7 @@ class CheckpointScheduler {
     int64_t last_unix_ms = 0;
   };
 
-  // The arguments must outlive the checkpointer.
+  // The arguments must outlive the scheduler.
   CheckpointScheduler(const NodeOptions& options, StateMachine* machine, Clock* clock)
       : options_(options), machine_(machine), clock_(clock) {}
   ~CheckpointScheduler() { Stop(); }
@@ -152,7 +152,7 @@ class CheckpointScheduler {
   Clock* const clock_;
   Callbacks callbacks_;
   std::atomic<uint64_t> log_bytes_{0};
-  // Grows with the state.
+  // The configured log_max_bytes, or more if the state is large (UpdateThresholds).
   std::atomic<uint64_t> log_bytes_max_{options_.checkpoints.log_max_bytes};
   std::atomic<uint64_t> log_bytes_allowed_{kUnlimited};  // Lowered by a running checkpoint.
   std::atomic<bool> failed_{false};
@@ -163,11 +163,11 @@ class CheckpointScheduler {
   CondVar changed_;
   CheckpointPolicy policy_ KIWI_GUARDED_BY(mu_) = options_.checkpoints;
   bool requested_ KIWI_GUARDED_BY(mu_) = false;
-  // Begun, but not yet taken by the thread.
+  // The checkpoint that Begin has frozen, until the checkpoint thread starts writing it.
   std::optional<SnapshotMeta> frozen_ KIWI_GUARDED_BY(mu_);
   uint64_t begun_ KIWI_GUARDED_BY(mu_) = 0;
   uint64_t done_ KIWI_GUARDED_BY(mu_) = 0;
-  uint64_t due_bytes_ KIWI_GUARDED_BY(mu_) = 0;  // Proportional to the size of the state.
+  uint64_t due_bytes_ KIWI_GUARDED_BY(mu_) = 0;  // Log growth that makes a checkpoint due.
   // status_ is the result of the last checkpoint. index_ and unix_ms_ describe the last successful one.
   Status status_ KIWI_GUARDED_BY(mu_);
   LogIndex index_ KIWI_GUARDED_BY(mu_) = 0;

@@ -37,8 +37,8 @@ void ClusterMeter::OnSoftState(const SoftState& state, const Core& core, int64_t
   last_ = state;
 }
 
-// A leader fails long before a timeout reveals it. This node counts as having led for as long as a
-// majority responded.
+// A leader fails long before a timeout reveals it, so this uses the time of its last message. If this node was the
+// leader, it uses the last time at which a majority responded.
 int64_t ClusterMeter::LastLedNs(const Core& core, int64_t now_ns) {
   if (last_.leader != core.id()) return std::max(leader_since_ns_, peers_[last_.leader].led_ns);
   const uint64_t answered_ns = QuorumValue(core.membership(), [&](NodeId node) {

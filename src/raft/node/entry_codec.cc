@@ -186,7 +186,7 @@ bool RecordReader::Next(std::string_view* in) {
   if (in->empty() || !status_.ok()) return false;
   const auto kind = static_cast<uint8_t>(in->front());
   in->remove_prefix(1);
-  if ((kind & kSessionBit) != 0) {  // Reserved; this build skips its fields.
+  if ((kind & kSessionBit) != 0) {  // Sessions are reserved for later builds; skip their fields.
     uint64_t session = 0;
     uint64_t sequence = 0;
     if (!GetVarint(in, &session) || !GetVarint(in, &sequence)) return Damaged("session");

@@ -1,4 +1,4 @@
-// Log lines (base/trace.h) and spans (base/trace.h) for the traced requests in log entries. Each
+// Log lines and spans (base/trace.h) for the traced requests in log entries. Each
 // node has one span per sampled request, from the append of the entry to the end of its apply:
 //
 //   the request, on the client's node

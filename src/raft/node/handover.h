@@ -31,7 +31,7 @@ class SlowDiskDetector {
   };
   enum class Verdict : uint8_t { kHealthy, kSlow, kHung };
 
-  // The disk lags while it has taken this long for an entry, and this many times longer than the peers.
+  // The disk lags once an entry has waited for it at least kLagNsMin, and kLagFactor times as long as for the peers.
   static constexpr int64_t kLagNsMin = 50'000'000;
   static constexpr int64_t kLagFactor = 4;
   // The disk is slow once its accumulated lag reaches this, and hung if a single entry caused it.

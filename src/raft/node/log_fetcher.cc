@@ -7,9 +7,9 @@
 namespace kiwi::raft {
 namespace {
 
-// The calling thread reads smaller amounts itself.
+// Reads of at least this many bytes from disk go to the fetcher's thread. The caller performs smaller ones itself.
 constexpr uint64_t kLongRead = 2 << 20;
-// Each follower waits for one read, and so does the applier. A caller retries if the queue is full.
+// Limit of queued reads. Each follower and the applier need at most one. A caller retries if the queue is full.
 constexpr size_t kWantedMax = 16;
 
 // To the core, kBusy promises a later OnEntriesFetched, so the log's own kBusy must not reach it.

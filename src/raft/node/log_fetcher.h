@@ -29,7 +29,7 @@ class LogFetcher final : public LogReader {
   void Stop();
 
   // --- LogReader, for any thread ---
-  // Entries returns kIo where the log itself returns kBusy.
+  // kBusy from Entries always means that `fetched` will be called, so a kBusy of the underlying log becomes kIo.
   Result<std::vector<Entry>> Entries(LogIndex lo, LogIndex hi, uint64_t max_bytes) const override
       KIWI_EXCLUDES(mu_);
   Result<InitialState> GetInitialState() const override { return log_->GetInitialState(); }

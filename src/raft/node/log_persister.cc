@@ -39,7 +39,7 @@ void LogPersister::Stop() {
   if (!thread_.joinable()) return;
   parts_.writer->Wake();
   thread_.join();
-  // This thread keeps the log at the end, so that no other writes afterwards.
+  // Write the remaining work. The last Acquire is never released, so that no other thread can write after Stop.
   while (!has_failed_work_.load()) {
     if (!parts_.writer->Acquire()) {
       std::this_thread::sleep_for(kPollInterval);
@@ -308,7 +308,7 @@ void LogPersister::Recover() {
   Status status = parts_.resume_log();
   if (status.ok())
     status = rewrites ? writer.Write(failed_work_, /*sync=*/true) : parts_.log->Sync();
-  // The failed write had reached the disk after all.
+  // kSnapshotOutOfDate means that the failed write had reached the disk after all.
   if (rewrites && status.code() == StatusCode::kSnapshotOutOfDate) status = {};
   if (status.ok()) {
     writer.NoteSynced(parts_.log->LastIndex());

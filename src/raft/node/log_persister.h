@@ -145,7 +145,7 @@ class LogPersister {
   GroupCommitDelay group_commit_delay_;
   std::thread thread_;
 
-  // A failed write keeps the log owned until the log thread has written it again.
+  // The write that has failed. Nobody can acquire the log until the log thread has repeated this write.
   LogWork failed_work_;
   std::atomic<bool> has_failed_work_{false};
   std::atomic<bool> repair_waits_{false};  // Makes other owners release the log for RepairLog.

@@ -27,7 +27,7 @@ void LogWorkBuilder::Add(Ready* ready, const std::shared_ptr<SnapshotStage>& sta
     // A Ready may replace entries of an earlier one.
     while (!next_.entries.empty() && next_.entries.back().index >= entry.index)
       next_.entries.pop_back();
-    // A node that forgot the other members would elect itself.
+    // Sync membership changes in every mode: a node that lost one in a crash could think it is alone and elect itself.
     next_.must_sync |= entry.type == EntryType::kConfChange;
     next_.entries.push_back(std::move(entry));
   }

@@ -29,7 +29,7 @@
 
 namespace kiwi::raft {
 
-// Writes of this size are left to the log thread, because other owners may be net loops.
+// Larger writes are left to the log thread, because another owner of the log may be a net loop.
 inline constexpr size_t kInlineWriteBytesMax = 4 << 20;
 
 // One atomic write of the log, and the messages that must wait for it.

@@ -9,7 +9,7 @@
 //   PoisonResolver    gets the cluster past a record that no node can apply
 //   Handover          passes the leadership on
 //
-// The tick thread and the transport's thread never wait for the disk, so heartbeats leave whatever it does.
+// The tick thread and the transport's thread never wait for the disk, so a stalled disk delays no heartbeats.
 #pragma once
 
 #include <atomic>
@@ -141,7 +141,7 @@ class Node {
   std::optional<Member> FindMember(NodeId id) const;
   NodeStatus GetStatus() const;
   ClusterStats GetStats() const;
-  // `started_unix_ms` stands for the time of the last checkpoint until there is one, as in Redis.
+  // Until the first checkpoint, `started_unix_ms` is reported as rdb_last_save_time, as in Redis.
   void AddStats(int64_t started_unix_ms, metrics::Report& out);
 
   // --- Parts ---

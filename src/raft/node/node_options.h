@@ -43,7 +43,7 @@ struct NodeOptions {
   // to the log thread costs more (SyncPolicy). 0: never.
   int64_t inline_sync_us = 300;
   EntryTime clock;     // the state machine's replicated clock at start
-  ApplyMark last_run;  // The mark of the previous run.
+  ApplyMark last_run;  // Where the previous process crashed or hung, if it did (poison_tracker.h).
   ReadMode read_mode = ReadMode::kLease;
   // Reads and writes wait this long for a leader. A write in doubt waits twice as long for its outcome.
   int64_t leader_wait_ms = 1500;

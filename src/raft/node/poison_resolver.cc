@@ -14,7 +14,7 @@ constexpr int64_t kReportIntervalNs = 50'000'000;
 constexpr int64_t kReportLifeNs = 2'000'000'000;
 constexpr auto kConsentPoll = std::chrono::milliseconds(10);
 
-// Such a leader has committed an entry of its term, knows all memberships, and has no void entry
+// A leader that has seen its whole log has committed an entry of its term, knows all memberships, and has no void entry
 // pending.
 bool LeadsAndHasSeenAll(const Core& core) {
   return core.role() == Role::kLeader && core.applied_index() == core.last_index();

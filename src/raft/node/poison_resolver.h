@@ -29,7 +29,7 @@ class PoisonResolver {
   // Call before the node starts.
   void SetPeers(Peers* peers) { peers_ = peers; }
 
-  // Called by the applier after each change, before it reports its progress to the core.
+  // Copies the tracker's state. The applier calls this after each change, before it reports its progress to the core.
   void Publish(const PoisonTracker& tracker, bool mark_stored) KIWI_EXCLUDES(mu_);
   // Tick thread only.
   void Tick() KIWI_EXCLUDES(mu_);
@@ -42,7 +42,7 @@ class PoisonResolver {
 
   // Returns true while this node is stuck or spoiled, and so must refuse clients.
   bool holds() const { return holds_.load(); }
-  // Returns true if this node leads, and cannot end its hold by itself.
+  // Returns true if this node leads and is on hold, but may not void the record without an operator or more reports.
   bool waits() const { return holds() && waits_.load(); }
   // Returns true while the host should set StateTrust::kReplace.
   bool needs_snapshot() const { return holds() && needs_snapshot_.load(); }

@@ -10,7 +10,7 @@
 namespace kiwi::raft {
 namespace {
 
-// A single failure may have a cause outside the record.
+// A node is stuck after this many failures in a row. A single failure may have a cause outside the record.
 constexpr uint32_t kFailuresMax = 2;
 constexpr RecordPosition kNoBound = {.index = std::numeric_limits<LogIndex>::max()};
 
@@ -135,7 +135,7 @@ bool PoisonTracker::OnCommitted(const Entry& entry, LogIndex applied) {
     return false;
   const LogIndex index = last_run_.position.index;
   if (entry.index > index) return MayDropDisk(entry) && !std::exchange(disk_left_, true);
-  // After an accepted loss, the log may lack the marked entry.
+  // If an operator has accepted a loss of entries, the log may lack the marked one. The node is then no longer stuck.
   stuck_ = entry.index == index ? entry.term == last_run_.term : entry.term <= last_run_.term;
   return !stuck_ || entry.index == index;
 }
@@ -157,7 +157,7 @@ void PoisonTracker::OnSnapshot(const SnapshotMeta& meta) {
   if (meta.index >= last_run_.position.index) stuck_ = false;
 }
 
-// A node applies only entries that are in its log.
+// A node applies only entries that are in its log, so no earlier run can have finished a record after `last_index`.
 void PoisonTracker::OnLogComplete(LogIndex last_index) {
   log_complete_ = true;
   bound_ = {.index = last_index + 1};

@@ -9,7 +9,7 @@
 //   log.
 // - Proof: a node has proof if none of its runs can have finished P. It then never tries P again,
 //   so its report stays true however late it arrives.
-// - Void: if all disks since P are stuck with proof, no node has acknowledged P or anything after
+// - Void: if every member since P is stuck with proof, no node has acknowledged P or anything after
 //   it. The leader logs a void entry, and all nodes skip P. On less evidence, only an operator may
 //   void P.
 //
@@ -39,8 +39,8 @@ struct ApplyMark {
   RecordPosition position;  // The record in which the run has failed.
   Term term = 0;            // The term of its entry.
   uint32_t failures = 0;    // Consecutive runs that failed without getting further.
-  bool stuck = false;       // The next run must not try it.
-  bool proof = false;       // No run has finished it.
+  bool stuck = false;       // The next run must not try the record.
+  bool proof = false;       // No run has finished the record.
   // The newest void entry. A run scans ahead to it before applying anything.
   LogIndex void_index = 0;
   Term void_term = 0;
@@ -48,7 +48,7 @@ struct ApplyMark {
 
 // Tells the host which mark to store at any moment.
 struct MarkRule {
-  ApplyMark idle;  // The mark outside a failing record.
+  ApplyMark idle;  // The mark to store unless a record fails.
   ApplyMark last_run;
   RecordPosition bound;  // No earlier run has finished this record or a later one.
 
@@ -80,8 +80,8 @@ struct PoisonReport {
   bool spoiled = false;
 
   bool holds() const { return stuck.index != 0 || spoiled; }
-  // Sets `applied`, unless the node is on hold or has not applied its newest void entry: a snapshot
-  // from it would not help then.
+  // Returns a copy with `applied` set to `index`. Leaves `applied` unset if the node is on hold or has not applied its
+  // newest void entry, because a snapshot from such a node would end no peer's hold.
   PoisonReport WithApplied(LogIndex index, LogIndex void_index) const;
   static auto Fields(auto& r) {
     return std::tie(r.incarnation, r.applied, r.stuck.index, r.stuck.record, r.term, r.proof,
@@ -117,10 +117,10 @@ class PoisonTracker {
   // skip the record that the entry voids. Returns true if the mark must be stored again.
   bool OnCommitted(const Entry& entry, LogIndex applied);
   void OnSnapshot(const SnapshotMeta& meta);
-  // While the log may lack entries that this node has applied, a failure proves nothing.
+  // Report whether the log has all entries that this node ever applied. While it may not, a failure is no proof.
   void OnLogComplete(LogIndex last_index);
   void OnLogIncomplete();
-  // A removed node is asked for no evidence, so it must finish no later record.
+  // Stops applying for good. The cluster asks a removed node for no report, so that node must finish no later record.
   void OnRemoved();
   // Describes the record at which this node is stuck.
   void SetRecord(RecordSummary record) { record_ = std::move(record); }
@@ -134,7 +134,7 @@ class PoisonTracker {
   LogIndex void_index() const { return void_index_; }
   // Returns nullopt unless the node is stuck or spoiled.
   std::optional<Hold> hold() const;
-  // Leaves out the incarnation and the applied index.
+  // Returns this node's report, without `incarnation` and `applied`, which the caller fills in.
   PoisonReport report() const;
 
  private:
@@ -148,7 +148,7 @@ class PoisonTracker {
   Term seen_term_ = 0;
   LogIndex void_index_ = 0;
   Term void_term_ = 0;
-  // The first entry with a record that an unapplied void entry names.
+  // Lowest index of an entry with a voided record whose void entry is not applied yet. 0: none so far.
   LogIndex first_voided_ = 0;
   bool stuck_ = false;  // At last_run_.position.
   bool spoiled_ = false;
