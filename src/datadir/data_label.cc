@@ -76,7 +76,7 @@ bool HoldsFileNamed(const std::string& path, FunctionRef<bool(const std::string&
   return std::ranges::any_of(*names, matches);
 }
 
-// The built-in engines number the files that hold entries.
+// Returns true for files of the built-in engines: CURRENT, and the numbered files that hold entries.
 bool IsLogFile(const std::string& name) {
   return name == "CURRENT" || (name.front() >= '0' && name.front() <= '9');
 }

@@ -15,8 +15,8 @@
 
 namespace kiwi::datadir {
 
-// Returns the size of the reserve for a log in `folder`. Two segments, or a write buffer, must fit
-// into it.
+// Returns the size of the reserve for a log in `folder`: enough for two segments or a write buffer, but at most an
+// eighth of the disk.
 uint64_t ReserveBytes(const std::string& folder, uint64_t write_buffer_bytes);
 
 // Returns kNoSpace unless the disk of `folder` has room for a new log, which takes half a reserve.

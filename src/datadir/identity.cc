@@ -52,7 +52,7 @@ Result<Identity> ReadIdentity(const std::string& dir,
   } else if (identity.pending) {
     return text.ok() ? Status(StatusCode::kCorruption, path) : text.status().WithContext(path);
   } else {
-    identity.first_commit.reset();  // An incomplete record must not be offered to others.
+    identity.first_commit.reset();  // Without its commands, the ticket is not offered to others.
   }
   return identity;
 }
@@ -128,7 +128,7 @@ Result<std::string> StagedFile::Name(uint64_t feature_level) const {
                         DecodeCheckpointHost(file->meta().applied_index, file->meta().host));
   const raft::Membership& origin = host.meta.membership;
   KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(origin.FeatureLevel(), feature_level));
-  // Each node makes its own file for a clone, so their ids differ.
+  // Name a clone by its generation and not by the file's id, which differs because each node makes its own file.
   if (origin.cluster_id == 0) return fmt::format("{}{}", identity::kClonePrefix, origin.generation);
   return std::to_string(file->id());
 }

@@ -1,5 +1,5 @@
-// The files by which a disk takes a ticket. The identity file holds the ticket, and whether the
-// disk is barred (docs/formats.md, "Identity"). The staged file is a backup that a ticket can make
+// Files that record to which cluster and generation a disk belongs. The identity file holds its identity::Ticket, and
+// whether the disk is barred (docs/formats.md, "Identity"). The staged file is a backup that can become
 // the data of a new generation. The caller must hold the directory's lock to change anything.
 #pragma once
 
@@ -40,11 +40,11 @@ struct Identity {
   bool operator==(const Identity&) const = default;
 };
 
-// Returns the identity with which the node restarts. The ticket must have a seat for it.
+// Returns the identity with which the node restarts after taking `ticket`. identity::FindSeat must find the node in it.
 Identity IdentityFor(const identity::NodeView& node, raft::NodeId configured_id,
                      const identity::Ticket& ticket);
 
-// Returns an empty identity if there is no file. kCorruption names the file. Without `keys`, the ticket lacks its commands.
+// Returns an empty identity if there is no file. kCorruption names the file. Without `keys`, Ticket::commands is empty.
 Result<Identity> ReadIdentity(const std::string& dir,
                               const std::shared_ptr<const storage::Keyring>& keys = nullptr);
 // Encrypts the ticket's commands, which hold users and functions. Durable on return. After a crash,
@@ -66,8 +66,8 @@ class StagedFile {
   StagedFile(const std::string& data_dir, std::shared_ptr<const storage::Keyring> keys);
 
   const std::string& path() const { return path_; }
-  // While this folder exists instead of the file, a restore is unfinished, and the node does not
-  // start.
+  // Returns the folder in which a restore builds the file. If it exists and the file does not, the restore was
+  // interrupted, and the node refuses to start.
   std::string workplace() const { return path_ + storage::kPartialSuffix; }
   // Returns NodeView::staged, which is empty without a file. Fails if this build or these keys cannot read it.
   Result<std::string> Name(uint64_t feature_level) const;
@@ -77,7 +77,7 @@ class StagedFile {
   Status CopyFrom(const storage::FileReader& stored);
   // Returns the next stored bytes, or an empty string at the end.
   Result<std::string> Read(uint64_t offset) const;
-  // Makes the file the checkpoint in `files`.
+  // Copies the staged file into `files`, where it becomes the checkpoint.
   Status CopyTo(storage::Files& files) const;
   Status Remove();
   // Returns the folder of the file, which a keyspace::Checkpointer may also write to.

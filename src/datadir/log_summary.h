@@ -51,7 +51,7 @@ Status WriteLogSummary(const std::string& dir, const LogSummary& summary);
 // Returns kCorruption if the log in `log_path`, which ends at `last`, has lost entries.
 Status CheckLogEnd(const LogSummary& summary, const std::string& log_path, raft::LogIndex last);
 
-// Returns `stored` unless it is older than `remembered`, which happens after an old snapshot.
+// Returns `stored`, or `remembered` if that is newer within the same generation, as happens after an old snapshot.
 const raft::Membership& NewerMembership(const raft::Membership& stored,
                                         const raft::Membership& remembered);
 

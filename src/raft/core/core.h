@@ -117,7 +117,7 @@ class Core {
   Result<ProposeResult> Propose(Payload data);
   // Returns the status that Propose would return now for a payload of this size.
   Status CanPropose(uint64_t bytes) const;
-  // kNotLeader; kBusy: the leader has committed nothing in its term yet, or another change is
+  // Appends a membership change. Errors: kNotLeader; kBusy: this term has committed nothing yet, or another change is
   // pending; kInvalidArgument: the change is invalid, for example because no voter would remain.
   Result<ProposeResult> ProposeConfChange(const ConfChange& change);
   // Call for each kConfChange entry of a Ready, in order, before OnApplied of its index. Returns
@@ -150,7 +150,7 @@ class Core {
   // Reports the result of a kSnapshot message: true once `id` has the state, false if the transfer
   // was given up. Report every snapshot; until then the leader sends only heartbeats to `id`.
   void ReportSnapshot(NodeId id, bool success);
-  // A leader keeps leading; the host must transfer the leadership.
+  // Sets whether the state machine is trusted. A distrusted leader keeps leading until the host transfers leadership.
   void SetStateTrust(StateTrust trust) { state_trust_ = trust; }
   // Permanently makes this node a follower without a leader. It ignores all messages and commits
   // nothing more, but still hands out committed entries.

@@ -146,9 +146,9 @@ void Core::SendSnapshot(Progress& pr) {
   Send(std::move(m));
 }
 
-// A generation's first membership is in no entry, and only its donor has the entries before it. A
-// follower that started from an earlier snapshot would keep the membership of another generation,
-// or could be elected without those entries.
+// Returns true if the snapshot is of the current generation and covers its membership's index. No entry holds a
+// generation's first membership, and only its donor (the node it was founded from) has the earlier entries. So a
+// follower with an older snapshot would keep an old generation's membership, or could be elected without those entries.
 bool Core::MaySend(const SnapshotMeta& snapshot) const {
   const Membership& m = snapshot.membership;
   return m.cluster_id == conf_.cluster_id && m.generation == conf_.generation &&

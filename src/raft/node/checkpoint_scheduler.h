@@ -27,8 +27,8 @@ namespace kiwi::raft {
 // Balances a running checkpoint against the growth of the log, which cannot shrink until the
 // checkpoint is done.
 //
-// A share of the log's capacity is the checkpoint's headroom. It aims to finish within a quarter of
-// that, and pauses only while it is ahead of this goal. If the disk cannot keep up, writers may use
+// During a checkpoint the log may grow by a share of its capacity, the headroom. The checkpoint aims to finish within
+// a quarter of that, and pauses only while it is ahead of this goal. If the disk cannot keep up, writers may use
 // half of the headroom at once, and the other half in proportion to the checkpoint's progress. So
 // they slow down instead of stopping.
 //

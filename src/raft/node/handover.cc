@@ -98,8 +98,8 @@ void Handover::Tick(bool short_of_space) {
   });
 }
 
-// The log's owner can hang in I/O that belongs to no entry, such as a compaction. An empty entry, which needs no disk
-// to reach the peers, gives the detector something to compare.
+// Proposes an empty entry if proposals wait but the log does not grow. The log's owner may hang in I/O that belongs to
+// no entry, such as a compaction. The empty entry reaches the peers without the disk, so SlowDiskDetector can time it.
 void Handover::ProbeIfStalled(Core& core, int64_t now_ns) {
   const bool stalled = core.last_index() == watch_.last_index &&
                        core.commit_index() == core.last_index() && proposer_->HasWork();

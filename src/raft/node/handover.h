@@ -16,9 +16,9 @@ namespace kiwi::raft {
 
 // Detects that a leader's disk hangs, or is far slower than its peers'.
 //
-// Peers can commit an entry without the leader's own copy. The detector watches one entry at a
-// time, and compares their time with the leader's. If all disks are slow, the peers are never far
-// ahead.
+// Peers can commit an entry without the leader's own copy. The detector watches one entry at a time, and compares the
+// time until its commit with the time until the leader has persisted it. If all disks are slow, the two times are
+// close, and the detector reports nothing.
 //
 // A pure state machine; not thread-safe. Times are monotonic nanoseconds.
 class SlowDiskDetector {

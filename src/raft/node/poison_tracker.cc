@@ -14,7 +14,7 @@ namespace {
 constexpr uint32_t kFailuresMax = 2;
 constexpr RecordPosition kNoBound = {.index = std::numeric_limits<LogIndex>::max()};
 
-// A member with a new log returns as a learner, and an empty change drops the outgoing voters.
+// Returns true if the entry may drop a member's disk: a removal, a new log (kAddLearner), or the end of a joint change.
 bool MayDropDisk(const Entry& entry) {
   if (entry.type != EntryType::kConfChange) return false;
   const Result<ConfChange> change = DecodeConfChange(entry.bytes());

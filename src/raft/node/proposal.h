@@ -59,7 +59,7 @@ class Proposal {
   virtual bool slow() const = 0;
   // Returns true for a piece of a large value. Such a proposal waits while the log is crowded.
   virtual bool bulk() const { return false; }
-  // Returns false for the server's own writes, whose priority throttles no other proposals.
+  // Returns false for the server's own writes. Their priority does not cause lower priorities to be throttled.
   virtual bool has_client() const { return true; }
   // Returns an estimate of the bytes that applying the proposal adds to the state.
   virtual uint64_t growth() const { return 0; }
@@ -70,8 +70,8 @@ class Proposal {
   virtual bool WantsRetry() const { return true; }
   // Returns the term for which another node has forwarded the proposal, or 0 if it is this node's own.
   virtual Term remote_term() const { return 0; }
-  // A remote proposal's records are applied like those of another node's entry, followed by
-  // Release.
+  // Returns true if another node has forwarded the proposal. The state machine applies its records like those of
+  // another node's entry, and then calls Release.
   bool remote() const { return remote_term() != 0; }
   virtual void Release() {}
   // Returns where the node records the proposal's times until it ends, or null if nobody needs them.
@@ -100,7 +100,7 @@ class ProposalQueue {
   // Puts proposals back at the heads of their queues, in order. Returns false if the queue is
   // closed.
   [[nodiscard]] bool PushFront(std::span<Proposal* const> proposals) KIWI_EXCLUDES(mu_);
-  // Refuses new proposals from now on, because nobody would take them out.
+  // Makes Push and PushFront fail from now on. Call at shutdown, when nobody would take new proposals out.
   void Close() KIWI_EXCLUDES(mu_);
   enum class Bulk : uint8_t { kLeave, kTake };
   // How Take treated throttled proposals: those less urgent than some proposal of the last second.
@@ -109,8 +109,8 @@ class ProposalQueue {
     bool lower_waits = false;  // Some were left because of `lower_max`.
   };
   // Takes proposals until their records reach `max_bytes`, and at least one if there is any.
-  // Bulk::kTake also takes at least one bulk proposal, but no more than one together with ordinary
-  // proposals, which would have to wait for all of them to be written. Throttled proposals get
+  // Bulk::kTake adds at least one bulk proposal, and exactly one if ordinary proposals were taken, because those
+  // would have to wait for the larger write. Throttled proposals get
   // about `lower_max` bytes, unless weights are set.
   Taken Take(size_t max_bytes, Bulk bulk, std::vector<Proposal*>* out, size_t lower_max = SIZE_MAX)
       KIWI_EXCLUDES(mu_);

@@ -8,7 +8,7 @@
 namespace kiwi::raft {
 namespace {
 
-// Limit of senders per term. Each restart of a follower adds one.
+// Limit of (node, incarnation) pairs that may forward proposals in one term. Each restart of a follower adds one.
 constexpr size_t kSendersMax = 65536;
 
 void MoveAll(std::vector<Proposal*>* from, std::vector<Proposal*>* to) {
@@ -152,7 +152,7 @@ Proposal* ProposalTracker::OnApplying(uint64_t sequence) {
   return found == forwarded_.end() ? nullptr : Remove(found);
 }
 
-// All entries of earlier terms are applied, and none of them held the proposals that are still open.
+// All entries before `term` are applied now, so a proposal that is still open from an earlier term can never commit.
 void ProposalTracker::OnApplied(Term term, Outcomes* outcomes) {
   if (KIWI_MUTANT(kRetryBeforeApply)) term = term_;
   if (term > 0 && !KIWI_MUTANT(kForwardNeverRetried))

@@ -57,10 +57,10 @@ class ProposalTracker {
   enum class Verdict : uint8_t { kAccept, kDuplicate, kNotLeader };
   // Judges a proposal that another node has forwarded for `term`.
   Verdict OnReceived(const Origin& origin, Term term);
-  // Returns false for an accepted proposal that has waited beyond its term, and so must be refused.
+  // Returns false for a proposal that was forwarded for an earlier term. The leader must then refuse it.
   bool MayAppend(const Proposal& proposal) const;
-  // A leader appends only after applying an entry of its own term, so open entries have ascending
-  // indexes.
+  // Starts tracking an entry. Indexes must ascend, which holds because a leader appends only after it has applied an
+  // entry of its own term, and so has settled all earlier entries.
   void OnAppended(AppendedEntry entry);
   // Call for each committed entry, in order. Returns the entry if this node built it.
   std::optional<AppendedEntry> OnCommitted(Term term, LogIndex index, Outcomes* outcomes);
@@ -83,7 +83,7 @@ class ProposalTracker {
   // Returns the open proposals of this term that their owners still want, in their original order.
   std::vector<SequencedProposal> ProposalsToResend() const;
   void OnResent(std::span<const SequencedProposal> sent);
-  // Returns the proposal that the leader has refused, or null if the refusal proves nothing.
+  // Returns the proposal that the leader has refused. Returns null if it is unknown, or was sent more than once.
   Proposal* OnRefused(uint64_t sequence);
   // Starts the deadline of all forwarded proposals, because an answer that may concern them was unreadable.
   void OnAnswerLost(int64_t now_ns);

@@ -14,7 +14,7 @@ namespace {
 
 constexpr size_t kEnvelopeBytesMax = 32;
 static_assert(kProposalBytesMax + kProposalOverhead + kEnvelopeBytesMax <= kEntryBytesMax);
-// Copies of this size run without the locks.
+// Copies of at least this size run without the core's lock and mu_.
 constexpr size_t kLargeCopyBytes = 256 << 10;
 
 void FailAll(const std::vector<Proposal*>& proposals, ProposalError error) {
@@ -43,7 +43,7 @@ bool Proposer::HasWork() const {
          !parts_.checkpoints->log_full() && BatchBytesMax() > 0 && !blocked_.load();
 }
 
-// A leader takes fewer proposals while a checkpoint falls behind. The queue gives the urgent ones first.
+// Returns the size limit of the next batch. A leader lowers it while a checkpoint falls behind the log's growth.
 size_t Proposer::BatchBytesMax() const {
   if (!leads_.load()) return options_.max_entry_bytes;
   return std::min<uint64_t>(options_.max_entry_bytes, parts_.checkpoints->AppendBudget());
@@ -101,7 +101,7 @@ bool Proposer::Batch(Core& core, const Round& round) {
 
 // Returns false if no new proposal may be sent now.
 bool Proposer::PrepareToForward() {
-  // The nodes that forwarded proposals to this one find the new leader themselves.
+  // Refuse proposals that were forwarded to this node while it led. Their nodes retry them with the new leader.
   std::vector<Proposal*> remote;
   queue_.TakeRemote(&remote);
   FailAll(remote, ProposalError::kNotLeader);
@@ -383,7 +383,7 @@ void Proposer::OnForwardAnswer(std::string_view answer) {
   WaitForLeader();
 }
 
-// Returns true if another leader is likely to take a proposal that this one has refused.
+// Returns true if a later leader is likely to accept a proposal that the current leader has refused.
 bool Proposer::IsWorthRetrying(ProposalError refusal) {
   if (refusal != ProposalError::kStorage) {
     return refusal == ProposalError::kNotLeader || refusal == ProposalError::kShutdown;

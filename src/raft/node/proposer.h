@@ -45,7 +45,7 @@ class PriorityThrottle {
   void NoteCommitted(int64_t ns) {
     average_commit_ns_ += (std::min(ns, kLongestNs) - average_commit_ns_) / 8;
   }
-  // Returns how many more bytes keep the applier busy until the next entry is committed.
+  // Returns how many more low-priority bytes may be batched: just enough to keep the applier busy for one commit.
   size_t Room(LogIndex applied) {
     while (!entries_.empty() && entries_.front().index <= applied) {
       bytes_ -= entries_.front().bytes;

@@ -168,7 +168,7 @@ void RaftDriver::Send(std::vector<Message> messages) {
   }
 }
 
-// Tells the proposer of each new leader or term, because one node can lead consecutive terms.
+// Tells the proposer when the leader or the term changes. The term counts too, because a node can be re-elected.
 void RaftDriver::NoteLeader() {
   // A diverged node would never apply the writes that it forwards, so it acts as if it had no
   // leader.
@@ -364,7 +364,7 @@ std::optional<LogWork> RaftDriver::TakeLogWork(const WorkLimits& limits) {
     if (limits.inline_caller && next.entry_bytes() >= kInlineWriteBytesMax) within_limits = false;
     if (within_limits) work = log_work_.Take();
   }
-  // Other threads apply what the last write committed while this write waits for the disk.
+  // Unless the caller applies the committed entries itself, another thread does so while this write waits for the disk.
   actions.apply = actions.apply && !limits.caller_applies;
   Dispatch(actions);
   return work;
@@ -452,8 +452,8 @@ bool RaftDriver::ApplyConfChange(const Entry& entry) {
   SetMembership(*next);
   // Disconnect the old disk now, or the core would count its acknowledgements for the new one.
   if (replaces_disk && peers_ != nullptr) peers_->MembersChanged(membership_);
-  log_work_.AddMembership(*next);  // Other changes reach the peers' table once durable.
-  PublishLease();                  // Before a new member can acknowledge a write.
+  log_work_.AddMembership(*next);  // Peers hears of other changes once they are durable.
+  PublishLease();                  // Must happen before a new member acknowledges a write.
   KIWI_LOG(kInfo, "membership changed index={} voters={} learners={}", entry.index,
            membership_.voters.size(), membership_.learners.size());
   return removed;

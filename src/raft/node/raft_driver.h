@@ -1,7 +1,7 @@
 // Owns the Raft core and its lock. Feeds the core with ticks and messages, and distributes each Ready: messages to the
 // peers, writes to the log's owner, committed entries to the applier, and answers to waiting reads.
 //
-// The lock is never held during I/O or apply, so heartbeats leave whatever the disk does.
+// The lock is never held during I/O or apply, so a stalled disk delays no heartbeats.
 #pragma once
 
 #include <atomic>
@@ -37,7 +37,7 @@ struct Committed {
   std::shared_ptr<SnapshotStage> stage;
   SnapshotMeta snapshot;
 
-  // Returns true if a net loop may apply it.
+  // Returns true if a net loop may apply the entry: this node built it, and none of its proposals is slow.
   bool fast() const { return own && !own->slow; }
 };
 
@@ -175,7 +175,7 @@ class RaftDriver {
   bool diverged_ KIWI_GUARDED_BY(mu_) = false;  // As last logged.
   Status storage_status_ KIWI_GUARDED_BY(mu_);
   Term term_ KIWI_GUARDED_BY(mu_) = 0;          // as last reported to the proposer
-  Term leading_term_ KIWI_GUARDED_BY(mu_) = 0;  // the term in which it may build entries
+  Term leading_term_ KIWI_GUARDED_BY(mu_) = 0;  // last term in which this node may build entries
   LogIndex snapshot_requested_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t tick_base_ns_ KIWI_GUARDED_BY(mu_) = 0;  // monotonic time of tick 0
   uint64_t ticks_ KIWI_GUARDED_BY(mu_) = 0;

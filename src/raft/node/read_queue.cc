@@ -89,7 +89,7 @@ void FinishedReads::Notify() const {
   for (ReadWaiter* const waiter : refused) waiter->ReadRefused();
 }
 
-// The proof is renewed at half of the bound, so that readers rarely wait for it.
+// A refresh is due once the proof is half as old as `staleness_ns` allows, so that readers rarely wait for one.
 ReadIndexTracker::Freshness ReadIndexTracker::CheckFreshness(int64_t staleness_ns) {
   const int64_t fresh_ns = fresh_ns_.load(std::memory_order_acquire);
   if (fresh_ns == ReadQueue::kNever) return Freshness::kStale;
@@ -127,7 +127,7 @@ void ReadIndexTracker::Publish(const Core& core, int64_t tick_base_ns, bool has_
     if (end_tick == kNoLimit) {
       until_ns = has_learners ? kWhileVotingAlone : kAlways;
     } else {
-      // No tick is counted before its time, so the lease cannot end later than this.
+      // Convert the tick to monotonic time, so that the lease ends on time even if the tick thread runs late.
       until_ns = tick_base_ns + static_cast<int64_t>(end_tick) * options_.tick_ns();
     }
   }

@@ -1,6 +1,6 @@
 // Decides when a read on this node is linearizable, and holds reads until then. The leader first
 // confirms the index that they must see, by its lease or by asking a quorum (ReadIndex). Then the
-// state machine must apply up to that index. One question to the leader serves all reads that are
+// state machine must apply up to that index. One ReadIndex request, called a question here, serves all reads that are
 // waiting when it is asked.
 //
 // The answers also prove how fresh this node's state is (docs/decisions/017): the index in an
@@ -149,10 +149,10 @@ class ReadIndexTracker {
   void TakeAll(FinishedReads* finished) { queue_.TakeAll(&finished->refused); }
 
  private:
-  // A sole member needs neither a lease nor the commit index, because no other node acknowledges
-  // writes.
+  // Value of read_until_ns_ for a sole member. Its reads check neither a lease nor the commit index, because no other
+  // node acknowledges writes.
   static constexpr int64_t kAlways = std::numeric_limits<int64_t>::max();
-  // A sole voter needs no lease, but its learners acknowledge writes too.
+  // Value for a sole voter with learners. Learners acknowledge writes too, so reads still check the commit index.
   static constexpr int64_t kWhileVotingAlone = kAlways - 1;
 
   const NodeOptions& options_;

@@ -91,7 +91,7 @@ void ReplicaProgress::OnSyncedReply(NodeId from, LogIndex index) {
   synced_[from] = index;
 }
 
-// The peer may come back with another log.
+// Forgets what the peer has synced, because it may reconnect with a different or truncated log.
 void ReplicaProgress::OnLinkDown(NodeId peer) {
   MutexLock lock(mu_);
   synced_.erase(peer);

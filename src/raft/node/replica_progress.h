@@ -17,7 +17,7 @@ namespace kiwi::raft {
 // The log positions of the other members at one moment.
 class Replicas {
  public:
-  // Returns how many of them have the log up to `index`. Index 0 counts those that are connected.
+  // Returns how many members have the log up to `index`. For index 0, returns how many are connected.
   size_t With(LogIndex index) const;
 
  private:

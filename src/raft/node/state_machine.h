@@ -142,7 +142,7 @@ class StateMachine {
   // Stores rule.idle durably, and keeps the rule for a failure in Apply. After an error the node applies nothing, and
   // calls again.
   virtual Status StoreMark(const MarkRule& /*rule*/) { return {}; }
-  // Describes the record with this number.
+  // Describes a record of the entry, given as RecordPosition::record.
   virtual RecordSummary Summarize(const Entry& /*entry*/, uint64_t /*record*/) const { return {}; }
   // Makes Apply skip a record of a later entry.
   virtual void Void(RecordPosition /*position*/) {}

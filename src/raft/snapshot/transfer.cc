@@ -314,7 +314,7 @@ void SnapshotSender::Accepted(NodeId peer, Outgoing* out, uint64_t position) {
   if (out->phase == Phase::kFinishing) return;
   out->due_ms = NowMs() + options_.ack_timeout_ms;
   if (out->phase == Phase::kBegun) {
-    // The reader validates this position.
+    // Start or resume at the receiver's position. SnapshotReader::Read rejects an invalid one.
     out->phase = Phase::kStreaming;
     out->next = out->acked = position;
     out->at_end = false;
@@ -554,7 +554,7 @@ void SnapshotReceiver::OnChunk(NodeId from, const SnapshotRequest& request) {
   incoming_.heard_ms = NowMs();
   const uint64_t before = stage.position();
   if (request.position != before) {
-    // The chunks after a damaged one are already in flight.
+    // Ask only once: the chunks after a damaged one were already in flight, and all arrive at the wrong position.
     if (!incoming_.asked_again) AskAgain();
     return;
   }

@@ -69,7 +69,7 @@ class SnapshotHost {
   // Reports the result of a snapshot that the core emitted: the peer has it, or the attempt has
   // ended.
   virtual void ReportSnapshot(NodeId peer, bool success) = 0;
-  // Returns the first index of the log. A kept stream that ends before it is not resumed.
+  // Returns the first index of the log. A transfer is not resumed if the entries after its snapshot are compacted.
   virtual LogIndex FirstIndex() = 0;
   // Reports a complete snapshot: `stage` is finished, and message.snapshot == stage->meta(). A host
   // that returns ok must pass `message` to the core before any later message of that leader,

@@ -100,7 +100,7 @@ class DurableLog : public Storage {
   virtual Status Store(const LogBatch& batch, const LogState::Plan& plan, LogIndex first,
                        LogIndex last) = 0;
   virtual Status StoreSnapshot(const SnapshotMeta& meta) = 0;
-  // Removes the entries from `first` up to the base.
+  // Removes the entries from `first` to base.index, inclusive, and stores the new base.
   virtual Status StoreBase(const LogBase& base, LogIndex first) = 0;
   // Replaces the stored log with `state` and its `entries`. `first` is the old first index.
   virtual Status StoreAnew(const LogState& state, const std::vector<Entry>& entries,

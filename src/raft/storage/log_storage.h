@@ -27,7 +27,7 @@ class LogStorage final : public DurableLog {
   // must hold nothing else, and must outlive the log.
   static Result<std::unique_ptr<LogStorage>> Open(storage::Backend* backend,
                                                   const LogStorageOptions& options = {});
-  // Like the above, but the log takes ownership of the backend.
+  // Opens and checks the log like the other overload, but takes ownership of the backend.
   static Result<std::unique_ptr<LogStorage>> Open(std::unique_ptr<storage::Backend> backend,
                                                   const LogStorageOptions& options = {});
 

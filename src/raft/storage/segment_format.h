@@ -83,7 +83,7 @@ struct FrameHead {
 std::string EncodeFrameHead(const FrameHead& head, uint64_t epoch, uint64_t position);
 bool DecodeFrameHead(std::string_view bytes, uint64_t epoch, uint64_t position, FrameHead* head);
 
-// Precedes the value of an item.
+// Appends an item's key and the length of its value to *out. The value must follow.
 void PutItemHead(std::string_view key, uint64_t value_bytes, std::string* out);
 // Takes the next item from *in. Returns false if it is malformed.
 bool GetItem(std::string_view* in, std::string_view* key, std::string_view* value);

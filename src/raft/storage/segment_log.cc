@@ -11,7 +11,7 @@
 namespace kiwi::raft {
 namespace {
 
-// Attempts to read a block that is being written.
+// Number of attempts to read entries, because a block may look damaged while it is being rewritten.
 constexpr int kReadTries = 20;
 // Limit for full segments that wait for a sync.
 constexpr size_t kFullMax = 4;

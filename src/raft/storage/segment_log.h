@@ -63,7 +63,7 @@ class SegmentLog final : public DurableLog {
   SegmentLog(const SegmentLogOptions& options, std::unique_ptr<storage::DirectoryLock> lock,
              std::unique_ptr<storage::BlockFolder> folder);
 
-  // Opens the log in the failed state, unless `failure` is ok.
+  // If `failure` is an error, opens the log read-only, as if a write had failed with it. Otherwise opens it normally.
   static Result<std::unique_ptr<SegmentLog>> OpenAs(const SegmentLogOptions& options,
                                                     const Status& failure);
 
@@ -83,7 +83,7 @@ class SegmentLog final : public DurableLog {
   // Reads the folder for the first time, and writes nothing.
   Status ReadOnly(LogState* state);
   Result<Found> FindSegments() const;
-  // Replays the chain into *state and places_. Returns how many of its segments are durable.
+  // Replays found->chain into *state and places_. Returns how many of its oldest segments are known to be durable.
   Result<size_t> Replay(Found* found, LogState* state);
   // Keeps the first `kept` segments, which are durable, and rewrites the others into one durable
   // segment.
@@ -99,7 +99,7 @@ class SegmentLog final : public DurableLog {
                                           EntryPlaces places);
   // Records in the segment before the newest one that it has a durable successor.
   Status SealPrevious(bool sync);
-  // Reads the segment up to position `end` from the file that now has its name.
+  // Checks the segment up to position `end`. Opens its file again by name, to notice a deleted or replaced one.
   Status VerifySegment(const Segment& segment, uint64_t end, Pace pace) const;
 
   // Writes records_ and the entries of `batch` (which may be null) as one frame.

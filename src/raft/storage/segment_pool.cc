@@ -83,7 +83,7 @@ Result<SegmentFile> SegmentPool::Take(uint64_t bytes) {
   ++taken_;
   const int64_t now_ns = SystemClock().MonotonicNs();
   grows_quickly_ = now_ns - std::exchange(taken_ns_, now_ns) < kQuickNs;
-  failure_ = {};  // Lets the thread try again.
+  failure_ = {};  // Lets the background thread try again to create a file.
   wanted_.NotifyAll();
   if (free_.empty() && in_slow_io_) {  // Do not wait for the thread on a busy disk.
     const uint64_t number = ++last_number_;

@@ -49,8 +49,8 @@ class SegmentPool {
   void Give(SegmentFile file);
   // Syncs a segment that is full, in the background.
   void SyncSoon(std::shared_ptr<storage::SectorWriter> full);
-  // Keeps as many free files as were taken in either of the last two periods between calls, plus
-  // one, and removes the others. Call after a compaction.
+  // Call after each compaction. Keeps as many free files as the busier of the last two intervals between calls has
+  // used, plus one, and removes the others.
   void Shrink();
   // Removes all free files but one.
   void Trim();

@@ -63,7 +63,7 @@ Status SegmentReplay::BeginSegment(const SegmentRef& segment, FrameReader* frame
     return frames->Damage(0, fmt::format("entries {} to {} are missing before this segment",
                                          state_->last_index() + 1, header.last_index));
   }
-  // A segment that was rewritten at a start holds no trace of replaced entries.
+  // Cut the log back to header.last_index. A segment that was rewritten at a start has no frame for that truncation.
   if (header.last_index < state_->base_index()) {
     state_->Restore(header.last_index, header.last_term);
     places_->Clear();
@@ -284,7 +284,7 @@ Status SegmentLog::ReadOnly(LogState* state) {
 
 Status SegmentLog::ReadFolder(LogState* state) {
   pool_.Stop();
-  // An interrupted Create may have left a spare that a power failure would remove with its entries.
+  // An interrupted Create may have left a spare file whose name is not durable. Sync before entries are written to it.
   KIWI_RETURN_IF_ERROR(folder_->Sync());
   KIWI_ASSIGN_OR_RETURN(Found found, FindSegments());
   const bool resumes = !segments_.empty();
@@ -431,7 +431,7 @@ Status SegmentLog::ReplaceFiles(const LogState& state, const std::vector<Entry>&
   KIWI_RETURN_IF_ERROR(Publish(0, next, writer, std::move(places)).status());
   for (const std::string& name : old_files) KIWI_RETURN_IF_ERROR(folder_->Remove(name));
   KIWI_RETURN_IF_ERROR(folder_->Sync());
-  pool_.Start({}, 0);  // Its spare file may need the space of the old ones.
+  pool_.Start({}, 0);  // Only now, because its spare file may need the old files' space.
   return {};
 }
 

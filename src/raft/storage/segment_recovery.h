@@ -27,7 +27,7 @@ class SegmentReplay {
 
   uint64_t end() const { return end_; }  // position after the last complete frame
   bool ended_early() const { return ended_early_; }
-  // The last segment proves that all older ones are durable.
+  // Returns true if the segment added last proves that all older ones are durable.
   bool proves_older_durable() const { return proves_older_; }
 
  private:

@@ -25,8 +25,8 @@
 
 namespace kiwi::raft {
 
-// Only the transport's loop calls the methods, except for those of Calls and those that stop the
-// hub.
+// All methods run on the transport's loop, except for SetCallee, Call, StopTaking and FailRemaining. See Calls for the
+// first two.
 class CallHub final : public Calls, private LinkOwner {
  public:
   // The id that both ends of a call connection use. No member has it.
@@ -49,7 +49,7 @@ class CallHub final : public Calls, private LinkOwner {
   void FailRemaining();
 
  private:
-  // Posts work to the loop while that exists. Replies share it, because they may outlive the hub.
+  // Posts tasks to the loop until Close. Each Callee::Reply shares the mailbox, because it may outlive the hub.
   class Mailbox {
    public:
     explicit Mailbox(net::Loop* loop) : loop_(loop) {}

@@ -128,7 +128,7 @@ class EntriesBody {
   int incompressible_ = 0;           // frames to send uncompressed before trying again
 };
 
-// The most recent bodies. Small ones are kept for a while, so that all peers can use them. Large
+// Caches the most recent EntriesBody objects. Small ones are kept for a while, so that all peers can use them. Large
 // ones are kept only while they are being sent.
 class BodyCache {
  public:

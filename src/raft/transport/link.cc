@@ -149,7 +149,7 @@ void Link::Tick(int64_t now_ms) {
   ReleaseProbes();
 }
 
-// A stalled handshake lasts until the peer gives up, or until the partition ends.
+// A handshake that an injected partition has stalled gets twice the timeout, and is closed when the partition ends.
 void Link::TickHandshake(int64_t now_ms) {
   const bool healed = stalled_ && !options_.faults->Separated(options_.self, peer_);
   if (healed || now_ms - born_ms_ > options_.handshake_timeout_ms * (stalled_ ? 2 : 1)) {
@@ -164,7 +164,7 @@ bool Link::Cut(NodeId from, NodeId to) const {
   return options_.faults != nullptr && options_.faults->Partitioned(from, to);
 }
 
-// A partition holds probes as TCP would, because the send window needs their answers.
+// An injected partition delays probes instead of dropping them, as TCP would, because SendWindow needs every answer.
 bool Link::HoldProbe(NodeId from, NodeId to, FrameType type, std::string_view payload,
                      DelayLine<Probe>* line) {
   if (options_.faults == nullptr) return false;
@@ -191,8 +191,8 @@ void Link::OnInput(net::Connection& connection) {
   const size_t arrived = connection.input().data().size();
   const bool heard = !down_ && !Cut(peer_, options_.self);
   if (heard) alive_ms_ = MonotonicMs();
-  // Stop while suspended, or another frame would reveal the verdict on a proof whose answer is
-  // delayed.
+  // LoginThrottle suspends the connection to delay the answer to a proof. Parse no frames meanwhile, because the
+  // reaction to one would reveal early whether the proof was right.
   while (!down_ && !connection.suspended()) {
     const std::string_view in = connection.input().data();
     if (in.empty()) break;

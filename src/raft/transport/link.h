@@ -69,7 +69,7 @@ class Link final : public net::Connection::Handler {
   bool evicted() const { return evicted_; }
   // Returns true if an injected partition has left the handshake of an accepted link unanswered.
   bool stalled() const { return stalled_; }
-  // The agreed values. Before the handshake, a dialer has the values that it requests.
+  // The stream and the peer that the handshake has agreed on. Until then, a dialer returns those that it requests.
   StreamKind stream() const { return stream_; }
   NodeId peer() const { return peer_; }
   // Empty until the handshake has completed.
@@ -135,10 +135,10 @@ class Link final : public net::Connection::Handler {
   void Deliver(Message&& message);
   void WriteFrame(FrameType type, std::string_view payload, uint8_t kind = 0);
   void WriteHandshake(FrameType type, uint8_t kind = 0, std::string_view content = {});
-  // With mark 0, the ping measures the round-trip time.
+  // `mark` comes from SendWindow::TakeMark, and the pong returns it. With 0, the ping measures the round-trip time.
   void WritePing(uint64_t mark);
   void SendProbe(FrameType type, std::string_view payload);
-  // Returns true if a fault of this direction has put the probe into `line`.
+  // Puts the probe into `line` and returns true if an injected fault delays or blocks traffic from `from` to `to`.
   bool HoldProbe(NodeId from, NodeId to, FrameType type, std::string_view payload,
                  DelayLine<Probe>* line);
   bool Cut(NodeId from, NodeId to) const;

@@ -659,7 +659,7 @@ void Transport::Impl::DeliverHeld(Record& record, Incoming&& incoming) {
 }
 
 void Transport::Impl::OnLinkMessage(Link& link, Message&& message) {
-  // The link of a disk that was just replaced is closed only in the next iteration.
+  // Drop messages from a peer's disk that the cluster has just replaced. Its link closes only in the next iteration.
   const std::shared_ptr<Peer>& peer = RecordOf(link).peer;
   if (peer != nullptr && !peer->Accepts(link.identity().incarnation)) return;
   if (!faults_.active() && held_count_ == 0) {
@@ -996,7 +996,7 @@ void Transport::Impl::DownDialed(Record& record, LinkError error, const Status& 
 
 void Transport::Impl::DownAccepted(Record& record, LinkError error, const Status& reason) {
   Link& link = *record.link;
-  if (link.stalled()) return;  // In a real partition, it would not have arrived.
+  if (link.stalled()) return;  // In a real partition, this connection would not have arrived.
   if (!link.was_established()) {
     Refused(error, "raft connection refused from=" + link.address() + " node=" +
                        std::to_string(link.peer()) + " error=" + std::string(LinkErrorName(error)) +

@@ -42,7 +42,7 @@ struct PeerAddress {
   NodeId id = kNoNode;
   std::string host;  // a numeric address or a name
   int port = 0;
-  uint64_t incarnation = 0;  // id of its log; a node with another is refused. 0: any
+  uint64_t incarnation = 0;  // expected id of its log; other ids are refused. 0: any
   // Alternative address, tried in turn with the first one while the peer is unreachable. Port 0:
   // none.
   std::string other_host = {};
@@ -111,7 +111,7 @@ struct TransportOptions {
   int64_t handshake_timeout_ms = 3000;
   int64_t backoff_min_ms = 20;
   int64_t backoff_max_ms = 1000;  // The backoff doubles up to this, with 25 % jitter.
-  // Consecutive failures after which the breaker opens, and probes only every backoff_max_ms.
+  // After this many consecutive failures the circuit breaker opens: the peer is dialled only every backoff_max_ms.
   int breaker_failures = 5;
   int64_t ping_interval_ms = 500;  // on an established connection
   int64_t link_timeout_ms = 5000;  // A connection without progress for this long is closed.
