@@ -98,7 +98,7 @@ void Scrubber::UpdateSummary(bool now) {
   const raft::LogIndex durable = std::min(applied, node.log_writer().synced());
   const bool idle = std::exchange(seen_durable_, durable) == durable;
   const bool due = Time::now() - summary_time_ >= (idle ? kIdleSummaryInterval : kSummaryInterval);
-  // A node under repair may have older users than the summary. Hold back the index too, so that
+  // Keep the stored users while the node is under repair, because its own may be older. Keep `durable` too, so that
   // both advance together.
   if (durable > next.durable && (now || due) && !node.driver().log_maybe_truncated()) {
     Result<std::string> users = SealUsers(parts_.encode_users());
@@ -143,7 +143,7 @@ Status Scrubber::Pace(uint64_t bytes) {
 }
 
 void Scrubber::Scrub() {
-  // A log that has failed is read again when it resumes.
+  // Skip the pass: DurableLog::Resume rereads a failed log anyway.
   if (parts_.node->storage_failed()) return;
   ScrubSmallFiles();
   Report(parts_.log->Verify([this](uint64_t bytes) { return Pace(bytes); }), &log_damaged_);
@@ -174,7 +174,7 @@ void Scrubber::ScrubCheckpoint(bool paced) {
   };
   if (paced) store->files().DropCache(keyspace::kCheckpointName);
   const Status status = VerifyCheckpoint(store->files(), [&](uint64_t bytes) {
-    // An open checkpoint that was replaced would keep its disk space.
+    // Stop reading a checkpoint that has been replaced, because the open file would keep its disk space in use.
     if (thread_.stopping() || replaced()) return PassAborted();
     // Stop pacing if a peer is waiting for this checkpoint.
     paced = paced && !parts_.snapshots->TakeOffered();
@@ -214,7 +214,7 @@ void Scrubber::OnHealFailed(const Status& status) {
   if (thread_.stopping() || node.driver().stopping()) return;
   KIWI_LOG(kError, "cannot replace the damaged files yet error=\"{}\"", status.ToString());
   ++failed_heals_;
-  // The data in memory may be the only good copy, unless another node leads.
+  // A restart discards the data in memory, which may be the only good copy. So restart only if another node leads.
   const bool follows = node.leader() != raft::kNoNode && !node.is_leader();
   if (failed_heals_ >= kHealsBeforeRestart && follows && status.code() != StatusCode::kNoSpace &&
       parts_.check_folders().ok() && restart_) {

@@ -52,7 +52,7 @@ class Scrubber {
     std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
   };
 
-  // `summary` is the one on the disk.
+  // `summary` is the log summary that is currently stored in parts.dir.
   Scrubber(const ScrubOptions& options, Parts parts, LogSummary summary);
 
   // Call after the node has started. `restart` asks the process to restart, and must not block.
@@ -67,7 +67,7 @@ class Scrubber {
   using Time = std::chrono::steady_clock;
 
   void Run();
-  // Returns false if the scrubber stops.
+  // Sleeps, and keeps the log summary up to date meanwhile. Returns false if the scrubber is stopping.
   bool Sleep(Time::duration duration);
   void UpdateSummary(bool now) KIWI_EXCLUDES(summary_mu_);
   Result<std::string> SealUsers(const std::string& users) const KIWI_REQUIRES(summary_mu_);

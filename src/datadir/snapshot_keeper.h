@@ -35,7 +35,7 @@ class SnapshotKeeper {
   SnapshotKeeper(SnapshotKeeperOptions options, std::shared_ptr<StateStore> store,
                  keyspace::Checkpointer* checkpointer);
 
-  // The last checkpoint. The store keeps its directory.
+  // The last checkpoint, opened. Holding `store` keeps its directory from being removed.
   struct Checkpoint {
     std::shared_ptr<StateStore> store;
     std::unique_ptr<keyspace::CheckpointFile> file;
@@ -57,15 +57,15 @@ class SnapshotKeeper {
   Result<std::unique_ptr<raft::SnapshotReader>> OpenBackup(size_t chunk_bytes);
 
   std::shared_ptr<StateStore> store() const KIWI_EXCLUDES(mu_);
-  // Disputed data may be right or wrong. They may be backed up, but not sent to another node.
+  // Data are disputed if they differ from a peer's, but may be the right ones. They may be backed up, but not sent.
   void SetDisputed(bool on) { disputed_.store(on); }
   bool disputed() const { return disputed_.load(); }
 
   uint64_t disk_bytes() const { return store()->disk_bytes(); }  // size of the checkpoint
   // See StateStore::CheckFolder.
   Status CheckFolder() const KIWI_EXCLUDES(mu_);
-  // Returns true if the checkpoint was opened for a peer or a backup since the last call. The
-  // sender does not verify its blocks, so the scrubber does.
+  // Returns true if the checkpoint was opened for a peer or a backup since the last call. The scrubber then verifies
+  // its blocks at once, because the sender does not.
   bool TakeOffered() { return offered_.exchange(false); }
 
  private:

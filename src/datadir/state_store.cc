@@ -146,7 +146,7 @@ uint64_t StateStore::disk_bytes() const {
 Status StateStore::RestoreFolder() const {
   const std::string path = options_.data_dir + "/" + name_;
   if (storage::IsDirectory(path)) return {};
-  // A data directory that has vanished must not come back empty.
+  // Never recreate the data directory itself: a later start would mistake the empty one for that of a new node.
   if (!storage::IsDirectory(options_.data_dir))
     return {StatusCode::kIo, options_.data_dir + " is missing"};
   return storage::CreateDirectories(path);

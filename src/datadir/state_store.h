@@ -96,7 +96,7 @@ class StateStore {
   void SetDiverged(bool on) { diverged_.store(on); }
   // Writes or removes the mark's file.
   Status SyncDiverged() KIWI_EXCLUDES(mark_mu_);
-  // Links the checkpoint into the data directory, in place of earlier evidence. Returns the link's path.
+  // Keeps a diverged checkpoint for analysis, by a link in the data directory that replaces the last. Returns its path.
   Result<std::string> KeepEvidence() const;
 
  private:

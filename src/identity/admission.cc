@@ -35,7 +35,7 @@ Status CheckFounder(const Surveyed& node, size_t count) {
   return {};
 }
 
-// Any other staged file is left over from a recovery that was interrupted.
+// Returns the name of the node's staged file if that is a clone, or else "". Other files are leftovers of a recovery.
 std::string CloneOf(const NodeView& node) {
   return node.staged.starts_with(kClonePrefix) ? node.staged : std::string();
 }
@@ -83,15 +83,15 @@ Result<Ticket> PlanFounding(std::span<const Surveyed> nodes, uint64_t cluster_id
     KIWI_RETURN_IF_ERROR(CheckFounder(node, nodes.size()));
     founders.push_back(&*node.view);
   }
-  // Two creators of the same group choose the same first seat, and its disk takes only one record.
+  // Sort the founders, so that two concurrent foundings choose the same first seat. Its disk accepts only one record.
   std::ranges::sort(founders, {}, [](const NodeView* node) {
     return std::tuple(CloneOf(*node).empty(), node->self.id, AddressOf(node->self));
   });
   Ticket record;
   record.membership.cluster_id = cluster_id != 0 ? cluster_id : NewId(entropy);
   record.membership.shard = shard;
-  // A first generation competes with no other, so its time is random and long ago. That
-  // distinguishes it from those of other shards.
+  // A first generation competes with no other, so it needs no real time. A random time in the past distinguishes it
+  // from the first generations of other shards.
   record.membership.generation = NextGeneration(0, static_cast<uint32_t>(entropy()) >> 2, entropy);
   record.staged = CloneOf(*founders.front());
   for (const NodeView* const node : founders) {
@@ -202,7 +202,7 @@ Step NextStep(const NodeView& self, std::span<const Surveyed> contacts) {
 Result<Ticket> Admit(const raft::Membership& membership, raft::NodeId leader, const NodeView& node,
                      const raft::Member* known, bool running, Entropy entropy) {
   const std::string at = AddressOf(node.self).ToString();
-  // A disk gives up its data without an operator only if this group has all its writes.
+  // Admission discards the disk's data. Without an operator, that is safe only if this generation has removed the disk.
   if (!node.blank() && (!node.removed || node.membership.generation != membership.generation))
     return Refused(at + " is not blank");
   if (known != nullptr) {
@@ -265,7 +265,7 @@ bool HasTaken(const NodeView& self, const Ticket& ticket) {
 
 const Ticket* OfferedRecord(const NodeView& self, const NodeView& other) {
   if (!other.record || other.barred() || !CheckTicket(self, *other.record).ok()) return nullptr;
-  // Others get the record only from the donor, so a donor without it is an older copy of its disk.
+  // A donor never takes the record from others. They got it from the donor, so this must be an older copy of its disk.
   return FindSeat(*other.record, self)->node == other.record->donor ? nullptr : &*other.record;
 }
 

@@ -32,8 +32,8 @@ Status CheckAddresses(const raft::Membership& membership);
 
 // --- Entering a group: on a node that is not a member ---
 
-// Returns the nodes to survey: the configured peers or, without any, the member that calls this
-// node.
+// Returns the nodes to survey: the configured peers or, without any, NodeView::caller, the member that has recently
+// contacted this node.
 std::vector<Address> ContactsOf(const NodeView& self);
 
 struct Step {
@@ -43,8 +43,8 @@ struct Step {
   Condition condition;  // The blank node's state until the action succeeds.
 };
 
-// Decides what the node does after a survey of its contacts. Before acting on kFound, the node must
-// have run long enough that a cluster with a member at its address would have called.
+// Decides what the node does after a survey of its contacts. Before acting on kFound, the node must have run long
+// enough that an existing cluster with a member at its address would have contacted it.
 Step NextStep(const NodeView& self, std::span<const Surveyed> contacts);
 
 // --- On a leader ---
@@ -66,13 +66,13 @@ Result<Ticket> Appoint(const raft::Membership& membership, raft::NodeId leader,
 Status CheckTicket(const NodeView& self, const Ticket& ticket);
 // Returns true if the node has taken this ticket before.
 bool HasTaken(const NodeView& self, const Ticket& ticket);
-// Returns the founding record in another node's view if this node is to take it, or else null.
+// Returns other.record if this node has a seat in that founding record and should take it. Otherwise returns null.
 const Ticket* OfferedRecord(const NodeView& self, const NodeView& other);
 // Returns true if `successor` is a generation of this disk's group that is newer than any it knows.
 bool IsBarredBy(const NodeView& self, const raft::Membership& successor);
 // Returns true if a greeting from `other` makes it this node's NodeView::caller.
 bool IsCaller(const NodeView& self, const NodeView& other);
-// Returns the newest generation of its group that the node knows of.
+// Returns the newest generation of its group that the node knows of. Only cluster_id, shard and generation are set.
 raft::Membership NewestKnown(const NodeView& node);
 
 }  // namespace kiwi::identity

@@ -39,7 +39,7 @@ struct Adopt {
   static auto Fields(auto& r) { return std::tie(r.ticket); }
 };
 
-// Bars a disk of an earlier generation of this group. The node replies once that is durable.
+// Bars a disk of an earlier generation, so that it acknowledges nothing more. The node replies once that is durable.
 struct Bar {
   raft::Membership successor;
   // The generation that the operator has agreed to end, or 0. A disk of a later generation refuses.
@@ -75,7 +75,7 @@ struct WriteStaged {
   static auto Fields(auto& r) { return std::tie(r.offset, r.bytes); }
 };
 
-// Lets a cold shard serve without the confirmation of its witness, once.
+// Lets a shard serve after this cold start although its witness has not confirmed it (shard/core/check_in.h).
 struct Waive {
   static auto Fields(auto&) { return std::tie(); }
 };

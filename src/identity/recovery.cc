@@ -24,7 +24,7 @@ bool CannotShare(const NodeView& node) {
   return node.distrusted || (node.record && node.applied_index < node.membership.index);
 }
 
-// Within a generation, this is Raft's order of logs.
+// Returns a key by which the best donor sorts highest. Within a generation, logs compare as in a Raft election.
 auto Rank(const NodeView& node) {
   return std::tuple(HasData(node), node.membership.generation, !node.distrusted, node.last_term,
                     node.last_index, node.applied_index, node.disk == Disk::kIntact);
@@ -63,7 +63,7 @@ Result<std::vector<Surveyed>> ChooseFounders(const RecoveryRequest& request,
   const std::string why =
       silent == nodes.end() ? "" : " (" + silent->address.ToString() + ": " + silent->error + ")";
   if (founders.empty()) return Impossible("no node of the group answers" + why);
-  // A new cluster bars no disk of the old one, so all nodes must answer, as for a founding.
+  // Without the old cluster id, a silent node's disk can never be barred. So all nodes must answer, as for a founding.
   if (group.cluster_id == 0 && silent != nodes.end())
     return Impossible("no node knows the cluster: start the others, or name a backup" + why);
   const auto chosen = [&request](const NodeView& node) {
@@ -158,7 +158,7 @@ bool CanGoOn(std::span<const Surveyed> nodes, const raft::Membership& group) {
   const Result<raft::Membership> newest = NewestMembership(nodes, group);
   if (!newest.ok()) return false;
   std::set<uint64_t> able;              // Disk ids.
-  const NodeView* candidate = nullptr;  // The voter with the best log, which no other can refuse.
+  const NodeView* candidate = nullptr;  // The voter with the best log, which all would vote for.
   for (const Surveyed& node : nodes) {
     if (!node.view || !SameShard(node.view->membership, *newest)) continue;
     const NodeView& view = *node.view;

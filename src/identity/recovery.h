@@ -34,8 +34,8 @@ struct RecoveryRequest {
   raft::Membership group;
   Source source = Source::kSurvivors;
   raft::NodeId donor = raft::kNoNode;  // The survivor that the operator has chosen, if any.
-  // Unix time in seconds. Of two recoveries that are unaware of each other, the later one wins: its
-  // plan has listed the other's nodes as lost.
+  // Unix time in seconds. If two recoveries are unaware of each other, the later one wins, because its operator has
+  // agreed to lose the nodes of the earlier one.
   uint32_t time_s = 0;
 };
 
@@ -43,8 +43,8 @@ struct RecoveryPlan {
   // The newest generation that any node knows. If it is later than the donor's, its writes are
   // lost.
   uint64_t ended = 0;
-  // Its first seat is the donor's. Absent members stay as learners without a disk, so that the group keeps calling
-  // their addresses: it bars old disks there, and admits blank ones.
+  // The founding record. Its first seat is the donor's. Absent members stay as learners without a disk, so that the
+  // group keeps contacting their addresses: it bars old disks there, and admits blank ones.
   Ticket record;
   std::vector<Surveyed> founders;  // In the order of the seats.
   // Members that do not answer, or whose address a foreign node has. They may still be serving, and
@@ -54,7 +54,7 @@ struct RecoveryPlan {
   std::vector<raft::NodeId> lost_with;
 };
 
-// Surveys the addresses, and then those of all members and listed peers that the answers of the group name. A
+// Surveys the addresses, and then, repeatedly, all members and listed peers that the answering nodes name. A
 // node of another group counts as one that does not answer.
 std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
                                   const raft::Membership& group);

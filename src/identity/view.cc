@@ -93,7 +93,7 @@ std::string Condition::ToString() const {
 
 Condition ConditionOf(const NodeView& node) {
   if (node.barred_by != 0) {
-    // Only `recover` can tell whether the newer generation has begun. If so, it advises `replace`.
+    // Only `kiwi-ctl recover` can tell whether the newer generation has begun. If it has, that advises `replace`.
     return {State::kBarred,
             fmt::format("a recovery has ended generation {}, to which this disk belongs",
                         GenerationNumber(node.membership.generation)),

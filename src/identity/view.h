@@ -35,7 +35,7 @@ inline constexpr int kGenerationCounterBits = 14;
 inline uint64_t GenerationNumber(uint64_t generation) {
   return (generation >> kGenerationRandomBits) % (1U << kGenerationCounterBits);
 }
-// `time_s` is the Unix time. A slow clock does no harm.
+// Returns a generation above `after`, with the next counter, even if `time_s`, the Unix time, is too low.
 inline uint64_t NextGeneration(uint64_t after, uint32_t time_s, Entropy entropy) {
   const uint64_t now = uint64_t{time_s} << kGenerationCounterBits | GenerationNumber(after);
   return (std::max(after >> kGenerationRandomBits, now) + 1) << kGenerationRandomBits |
@@ -53,7 +53,7 @@ const raft::Member* FindMember(const raft::Membership& membership, const Address
 // Returns kInvalidArgument unless other nodes could reach a member with this record.
 Status CheckMember(const raft::Member& member);
 
-// The disk that may become member `node`.
+// Reserves member id `node` in a ticket for the disk with this address and this current disk id.
 struct Seat {
   raft::NodeId node = raft::kNoNode;
   Address address;  // As the node announces it.
@@ -130,15 +130,15 @@ struct NodeView {
   raft::LogIndex last_index = 0;
   raft::LogIndex applied_index = 0;
   std::string staged;  // The name of the staged file, which is equal for equal contents.
-  // The founding record, until the group has committed an entry. Founders pass it to each other
-  // here. Includes the commands only for Hello::whole_record.
+  // The founding record, until the group has committed an entry. Founders get it from each other through this
+  // field. Includes the commands only for Hello::whole_record.
   std::optional<Ticket> record;
   std::optional<Address> caller;  // The address of a member that has recently called (IsCaller).
   std::string damage;             // The error of a damaged disk.
   std::string shard;              // An encoded shard::ShardView, or nothing.
-  // If another shard has recently called this blank node as a member of some shard: that shard.
+  // The shard that lists this blank node as a member, according to a recent call from another shard. 0: none.
   uint32_t called_as = 0;
-  // The entry up to which ReadUsers knows the users, or 0. After damage it may follow the checkpoint.
+  // The log entry as of which ReadUsers returns the users, or 0. After damage it may be later than the checkpoint.
   raft::Term users_term = 0;
   raft::LogIndex users_index = 0;
 
@@ -185,7 +185,7 @@ enum class State : uint8_t {
 
 std::string_view NameOf(State state);
 
-// The kiwi-ctl subcommand that ends a lasting state. An enum, so that the simulator can follow it.
+// The kiwi-ctl subcommand that gets a node out of its state. An enum, so that the simulator can act on the advice.
 enum class Advice : uint8_t { kNone, kCreate, kAdd, kReplace, kRecover };
 
 struct Condition {

@@ -24,7 +24,7 @@
 
 namespace kiwi::shard {
 
-// Returns shard 1 for any other shard, and the lowest other one for shard 1. Returns kNoShard if there is none.
+// Returns the witness of shard `id`: shard 1, or for shard 1 the next lowest shard. Returns kNoShard if there is none.
 ShardId WitnessOf(ShardId id, const Directory& directory);
 
 // A leader's statement about its shard, made after it has applied everything committed.
@@ -57,9 +57,9 @@ struct ShardView {
   }
 };
 
-// Judges `subject` by what another shard knows. Returns kServing if it is confirmed, and otherwise
-// kWaiting, kBehind or kBarred. A cold `knower` may itself be an older copy, so it confirms only
-// its own witness. `subject` must not be older than `knower`. A witness logs UpdateShard before it
+// Judges `subject` by what another shard, `knower`, knows. Returns kServing if it is confirmed, and otherwise kWaiting,
+// kBehind or kBarred. A cold `knower` may itself be an older copy, so it confirms only the shard that is its witness.
+// Take `subject` no earlier than `knower`, or it may look outdated. A witness logs UpdateShard before it
 // confirms, and a confirmed shard takes newer users from it before it serves.
 identity::Condition Judge(const Standing& subject, const Standing& knower);
 

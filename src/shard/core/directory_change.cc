@@ -72,12 +72,12 @@ Status ApplyChange(ShardState& state, const MergeDirectory& change) {
     return {StatusCode::kBusy, "this shard is behind"};
   }
   Directory& own = state.directory;
-  // Raise the version if a copy of the same version differs, as after an interrupted removal.
-  // Otherwise nothing would replace that copy.
+  // Shard 1 raises its version if another shard has a different directory of the same version, as after an interrupted
+  // removal. Otherwise that shard would never replace its copy.
   const bool outdates = state.id == kFirstShard && change.directory.version == own.version &&
                         change.directory.shards != own.shards;
-  // A target must learn of the commit only through kActivate. Until the witness has the commit, a
-  // recovery of the source may undo it.
+  // Leave out arriving slots: a migration's target must learn of the commit only through kActivate. Until the witness
+  // has logged the commit, a recovery of the source may undo it.
   SlotMap slots = own.slots;
   const SlotSet arriving = state.Arriving();
   for (const SlotMap::Run& run : change.directory.slots.runs()) {
@@ -109,8 +109,8 @@ Status ApplyChange(ShardState& state, const ForgetShard& change) {
   return {};
 }
 
-// The generation number starts with a time, so as an epoch it outranks recoveries that this shard
-// does not know of. If a clock was wrong, the gap still outranks all migrations.
+// The new epoch is at least the generation, whose high bits are a time, so it outranks earlier recoveries that this
+// shard does not know of. If a clock was wrong, kEpochGap still puts it above the epochs of all migrations.
 Status ApplyChange(ShardState& state, const SettleSlots& /*change*/) {
   constexpr uint64_t kEpochGap = 1'000'000;
   if (!std::exchange(state.unsettled, false)) return {};

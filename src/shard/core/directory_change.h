@@ -37,8 +37,8 @@ struct UpdateShard {
   static auto Fields(auto& c) { return std::tie(c.entry); }
 };
 
-// Adopts the newer parts of another shard's directory. A shard that is behind refuses it, so that
-// its loss stays detectable.
+// Adopts the newer parts of another shard's directory. A shard that has lost a change which that directory shows
+// refuses the merge, so that the loss stays detectable.
 struct MergeDirectory {
   Directory directory;
 

@@ -26,8 +26,8 @@ Status CheckAnswers(const GenerationStart& start, std::span<const ShardState> an
   return {};
 }
 
-// A ready import may be the only copy, because the source's log may hold a commit that no node has
-// applied. So only the source ends it, in response to kInquire.
+// Ends an open import after a recovery, unless it is kReady. A ready import may be the only copy, because the source's
+// log may hold a commit that no node has applied. So only the source ends it, in response to kInquire.
 void EndImport(const ShardState& state, Migration& import) {
   if (state.owned.Overlaps(import.slots)) {
     import.phase = Phase::kSucceeded;
@@ -45,7 +45,7 @@ Directory Without(Directory directory, const SlotSet& slots) {
   return directory;
 }
 
-// Returns the slots of commits in the donor's log that the other members have overruled.
+// Returns the slots of exports that the donor's log has committed, but whose target has since deleted its copy.
 SlotSet OverruledSlots(const ShardState& state, const GenerationStart& start) {
   SlotSet slots;
   for (const Migration& migration : state.exports) {
@@ -108,7 +108,7 @@ Result<GenerationStart> PlanGeneration(const raft::Membership& group,
   return start;
 }
 
-// The log may hold a commit or an activation that no node had applied when the plan was made.
+// Merges the plan with `state`, because the donor's log may hold a kCommit or kActivate that the plan has not seen.
 void BeginGeneration(ShardState& state, const GenerationStart& start) {
   state.id = start.id;
   const SlotSet overruled = OverruledSlots(state, start);
@@ -128,8 +128,8 @@ void BeginGeneration(ShardState& state, const GenerationStart& start) {
     if (!migration.ended()) EndImport(state, migration);
   }
   state.garbage = SlotSet::All() - state.owned - state.Arriving();
-  // Settle only with a witness. Otherwise data that predate the other shards would take their
-  // slots, and no shard could object.
+  // SettleSlots is due only if a witness exists. Otherwise data from before the other shards were added would take
+  // their slots, and no shard could object.
   state.unsettled =
       identity::GenerationNumber(state.generation()) > 1 && state.directory.shards.size() > 1;
 }

@@ -77,7 +77,7 @@ Status Enqueue(ShardState& state, Migration wanted, const Moment& moment) {
 
 void Abort(Migration& migration, const std::string& error, const Moment& moment) {
   migration.error = error;
-  // The target has not heard of a queued migration.
+  // A queued migration fails at once: its target has not heard of it, and needs no kDrop.
   Enter(migration, migration.phase == Phase::kQueued ? Phase::kFailed : Phase::kAborting, moment);
 }
 
@@ -177,9 +177,9 @@ Status Activate(ShardState& state, Migration& migration, const Migration& commit
                 const Moment& moment) {
   if (migration.phase == Phase::kSucceeded) return {};
   if (migration.phase != Phase::kReady) return Refuse("the target has lost its copy of the slots");
-  // Wait until this clock reaches the commit, so that a key that expired on the source does not
-  // reappear here. Do not wait for a clock that is far behind: it has been set, and the slots would
-  // stay down.
+  // Wait until this shard's clock reaches the time of the commit, so that a key that expired on the source does not
+  // reappear here. Do not wait if it is behind by kWaitMsMax or more: a clock was then changed, and the slots would
+  // stay unavailable for too long.
   constexpr int64_t kWaitMsMax = 1000;
   if (moment.unix_ms < committed.updated_unix_ms &&
       moment.unix_ms + kWaitMsMax > committed.updated_unix_ms)
@@ -281,7 +281,7 @@ bool IsNextChunk(const ShardState& state, const Step& step) {
 
 const Migration* FindMigration(const std::vector<Migration>& list, const Migration& wanted) {
   const auto found = std::ranges::find_if(list, [&](const Migration& migration) {
-    // A source that was rolled back may use a number again. Chunks name no slots.
+    // Compare target and slots too, because a rolled-back source may reuse a number. A kChunk step has no slots.
     return migration.source == wanted.source && migration.number == wanted.number &&
            migration.target == wanted.target &&
            (wanted.slots.empty() || migration.slots == wanted.slots);

@@ -89,16 +89,16 @@ const Migration* CurrentExport(const ShardState& state);
 // Returns the import that has not ended, or null.
 const Migration* CurrentImport(const ShardState& state);
 
-// Tells the source's leader what to do next for one migration. The driver lives in that leader's
-// memory. It aborts a migration that it has not started, because only the starter knows which keys
-// have changed.
+// Tells the source's leader what to do next for one migration. The driver lives in that leader's memory. It aborts an
+// undecided migration that an earlier leader has started, because only that leader knew which keys
+// had changed during the copy.
 class ExportDriver {
  public:
   enum class Verb : uint8_t {
     kLog,       // Apply the step through the source's log.
     kSend,      // Have the target or the witness apply the step and sync it.
     kCopy,      // Send all keys, and then the changed ones until few are left.
-    kCopyRest,  // Send the keys that have changed since.
+    kCopyRest,  // Send the keys that have changed since kCopy ended.
     kSync,      // Wait until a majority of the source has synced all that this node has applied.
   };
   struct Action {

@@ -8,7 +8,7 @@
 // shard that does, so nodes keep learning of new leaders and moved slots at the same cost.
 //
 // Two leaders exchange their directories only while the digests differ. The first shard's leader
-// sends its directory unasked, which also lets the others find it at new addresses.
+// sends its directory unasked, which also tells the other shards if its nodes have new addresses.
 #pragma once
 
 #include <cstdint>
@@ -178,7 +178,7 @@ class ReportExchange {
   std::optional<Report> TakeAnnouncement();
   void OnAnnouncement(const Report& report, int64_t now_ms);
 
-  // Returns the changes that this leader should log. A change that is lost comes up again.
+  // Returns the changes that this leader should log. A lost one needs no retry, because later reports produce it again.
   std::vector<DirectoryChange> TakeChanges();
   bool has_changes() const { return !directories_.empty(); }
 

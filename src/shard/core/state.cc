@@ -47,9 +47,9 @@ SlotSet ShardState::Frozen() const { return SlotsInPhase(exports, Phase::kFrozen
 
 SlotSet ShardState::Arriving() const { return SlotsInPhase(imports, Phase::kReady); }
 
-// Only the owner raises a slot's epoch, and only after the next owner has synced that it is ready.
-// A source that was rolled back together with its witness may reuse an epoch; the directory of
-// shard 1 then decides.
+// Only the owner raises a slot's epoch, and only after the next owner has synced kReady. So a newer epoch on a slot
+// that this shard owns, or gets without being ready, shows a loss. A source that was rolled back together with its
+// witness may reuse an epoch with another owner; the directory of shard 1 then decides.
 bool ShardState::HasForgotten(const SlotMap& map) const {
   const SlotSet arriving = Arriving();
   for (int first = 0, last = 0; first < kSlotCount; first = last + 1) {

@@ -29,7 +29,7 @@ constexpr std::string_view kFragmentsUpload = "shard:fragments";
 // Deletes a bounded number of keys, and takes the slots that have become empty out of the garbage.
 void PurgeSome(const Context& ctx, shard::ShardState& state) {
   constexpr size_t kKeysMax = 2048;
-  // Nothing else removes the expired keys of these slots.
+  // Treat no key as expired, so that expired keys are visited too. Nothing else removes them from these slots.
   keyspace::AccessContext access = ctx.db.access();
   access.now_ms = BeforeAllExpiry(0).now_ms;
   keyspace::Db db(ctx.keyspace, 0, access);
@@ -64,7 +64,7 @@ class ChunkApplier {
     access_.access_s = static_cast<uint32_t>(now.now_ms / 1000);
   }
 
-  // Some entries may have been applied after an error.
+  // On an error, the entries before the failing one stay applied.
   Status ApplyAll(std::string_view entries) {
     const int64_t offset_ms = ctx_.db.access().unix_offset_ms;
     if (offset_ms > access_.unix_offset_ms + kClockSkewMsMax ||
@@ -174,7 +174,7 @@ void ApplyMigrationStep(Context& ctx) {
     if (!stores) return {};
     const Status status = ChunkApplier(ctx, *CurrentImport(state)).ApplyAll(ctx.args[2]);
     if (status.ok()) return {};
-    // The source learns of this at its next step.
+    // Give up the import. The source learns of this when its next step is refused.
     step->kind = shard::StepKind::kGiveUp;
     step->migration.error = status.message();
     return ApplyStep(state, *step, moment);
@@ -218,7 +218,7 @@ KeyPiece KeyPiece::Of(const keyspace::Db& db, const keyspace::Object& object, in
               object.type() == keyspace::Type::kZset && object.encoding() == keyspace::kZsetTree};
 }
 
-// A write whose effect is a whole value may read unnamed keys, or depend on the order of elements or on maxmemory.
+// Excludes writes with effects::State or Restore. They may read unnamed keys, or depend on element order or maxmemory.
 bool IsRepeatable(const Command& command) {
   const CommandSpec& spec = *command.spec;
   return command.Is(kWrite) && !command.Is(kInternal | kScript | kAllStripes) &&
@@ -228,7 +228,7 @@ bool IsRepeatable(const Command& command) {
 
 uint32_t DigestOfSettings(const keyspace::KeyspaceOptions& options) {
   using Options = keyspace::KeyspaceOptions;
-  // Every other setting counts, so that a new one is safe without a change here.
+  // The digest covers all settings but these, so that a newly added setting is covered by default.
   static constexpr int64_t Options::* kIrrelevant[] = {&Options::databases,
                                                        &Options::maxmemory,
                                                        &Options::maxmemory_policy,

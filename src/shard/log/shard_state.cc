@@ -18,7 +18,7 @@ void StoreShardState(keyspace::Keyspace& keyspace, const shard::ShardState& stat
                      uint64_t log_index) {
   using keyspace::SlotState;
   if (!state.sharded()) return;
-  // The record comes first, because commands that the new slot states wake must see the new directory.
+  // Store the record first: new slot states wake waiting commands, which must then see the new directory.
   keyspace.records().Set(kShardRecord, kiwi::Encode(state));
   keyspace::SlotStates::Table table;
   table.fill(SlotState::kForeign);

@@ -126,7 +126,7 @@ Status InstallSettings(keyspace::Keyspace& keyspace, const std::vector<SharedSet
       wanted.*setting->value = value;
   }
   if (keyspace.ChangeSettings(wanted).ok()) return {};
-  // Keep the number of databases. Keys in a dropped database could fail the copy, and so block a new password.
+  // Retry with the current number of databases. Keys in a dropped one could fail the copy, and so block a new password.
   wanted.databases = keyspace.databases();
   return keyspace.ChangeSettings(wanted);
 }
@@ -157,7 +157,7 @@ Status KeepUsers(Records& records, Args args) {
   const uint64_t newest = SharedVersion(kept);
   if (own > newest) return {};
   KIWI_RETURN_IF_ERROR(InstallEncodedUsers(records, args[2], args[1] == kAddUsers));
-  // The functions and settings of that version are still missing, so the shard must still accept its copy.
+  // Store one version less, so that this shard still accepts the full copy of `newest`, with functions and settings.
   if (own < newest) records.Set(kSharedVersionRecord, std::to_string(newest - 1));
   return {};
 }
@@ -170,7 +170,7 @@ void BeginGeneration(Context& ctx) {
     return Status();
   });
   if (start->id != shard::kFirstShard) return;
-  // A lost shard that returns must take these users, whatever version it has.
+  // Raise the version above all of earlier generations, so that a lost shard that returns takes these users.
   Records& records = ctx.keyspace.records();
   const uint64_t generation = start->directory.Find(start->id)->generation;
   records.Set(kSharedVersionRecord,

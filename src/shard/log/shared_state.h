@@ -17,7 +17,7 @@ namespace kiwi::commands {
 // <version> <state>: replaces a copy, unless it has this version or a later one.
 inline constexpr std::string_view kSharedCopyCommand = "_shared-copy";
 
-// The record holds a decimal number. The first shard has none until its first change.
+// The record with the version of the shared state, in decimal. The first shard has none until its first change.
 inline constexpr std::string_view kSharedVersionRecord = "shard:shared";
 
 // Returns the version of the shared state that a shard has. It never decreases. It is at least 1 on the first
@@ -27,7 +27,7 @@ uint64_t SharedVersion(const keyspace::Records& records);
 std::string EncodeSharedState(keyspace::Keyspace& keyspace);
 
 std::vector<std::string> MakeSharedCopyCommand(const shard::SharedCopy& copy);
-// Returns the command with which a shard's generation begins, for identity::Ticket::commands. It follows those for users.
+// Returns the command that begins a shard's generation. In identity::Ticket::commands it follows those for users.
 std::vector<std::string> MakeGenerationCommand(const shard::GenerationStart& start);
 
 // `_config name value ...` changes all of these settings (keyspace/settings.h), or none.
@@ -44,8 +44,8 @@ std::vector<std::string> MakeConfigCommand(std::string_view name,
 bool IsSharedChange(const std::vector<std::string>& args);
 // Returns the records of the ACL users and of their version, or nothing if there are none. The caller holds a stripe.
 std::string EncodeUsers(const keyspace::Records& records);
-// Replaces those records by `encoded`. With `add`, it keeps the users that `encoded` lacks, and never replaces an
-// existing default user by an open one.
+// Replaces the records of the users and their version by `encoded`, from EncodeUsers. With `add`, it keeps the users
+// that `encoded` lacks, and never replaces an existing default user by one without a password.
 Status InstallEncodedUsers(keyspace::Records& records, std::string_view encoded, bool add = false);
 // Returns the command by which a generation begins with encoded users. It has no effect on a shard that has a
 // later version.

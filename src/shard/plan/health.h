@@ -1,8 +1,8 @@
 // Scores the health of nodes from 0 to 100. The score is the worst of these parts:
 //
 // - A fault gives 0, and so does silence.
-// - The time of syncs and the lag are compared with those of the node's peers, so that load alone makes no
-//   node ill. Twice their median still gives 100, and four times gives 50.
+// - Sync time and lag are compared with the median of the node's peers, so that a busy cluster does not look ill.
+//   Twice the median still gives 100, and four times gives 50.
 // - The machine's load is compared in the same way, but never gives less than 60.
 // - Free memory and disk space give 100 down to a reserve, and 0 when nothing is left.
 #pragma once
@@ -61,8 +61,8 @@ std::string ProblemOf(const SpareState& spare);
 
 // Returns how many more bytes of data fit on a node's machine without touching the reserves.
 uint64_t RoomOnMachine(const Vitals& vitals);
-// Returns how many more bytes of data fit into each reporting node of a shard, and under its maxmemory. The data
-// of a cache count as room.
+// Returns how many more bytes of data fit into each reporting node of a shard, and under its maxmemory. If IsCache,
+// the shard's present data count as room, because they can be evicted.
 uint64_t RoomInShard(const ShardSurvey& shard);
 // Returns true if the shard evicts keys, and reaches maxmemory before one of its machines is full.
 bool IsCache(const ShardSurvey& shard);

@@ -139,8 +139,8 @@ namespace {
 
 // Chooses the migrations that even out the data.
 //
-// A slot weighs its bytes plus 1 KB. So shards with hardly any data get equal numbers of slots, and no threshold
-// switches between two rules. Each shard aims at an equal share of the weight. A shard with one slot above that
+// A slot weighs its bytes plus 1 KB, so shards with hardly any data get equal numbers of slots without a special
+// rule. Each shard aims at an equal share of the weight. A shard with one slot above that
 // share aims at keeping only this slot, and the others share the rest.
 //
 // Except for draining, a migration must leave its target clearly lighter than its source was. This lowers the
@@ -174,7 +174,7 @@ constexpr double kSlotWeight = 1024;
 // Limits the ranges of one migration, which adds up to twice as many runs to the slot map.
 constexpr size_t kRangesMax = 16;
 constexpr int kHalvingsMax = 14;
-// Fractions of the share.
+// These three are fractions of a shard's equal share of the weight (Scale::share).
 constexpr double kStep = kEvenTolerance / 2;  // minimum target size of a migration
 constexpr double kWorthwhile = 0.01;          // Smaller migrations are skipped.
 constexpr double kMargin = 0.02;  // The target stays this much lighter than the source was.
@@ -329,8 +329,8 @@ std::optional<Limits> LimitsOf(const Weighed& source, const Weighed& target, dou
                                bool patient, uint64_t bytes_max) {
   const double need = std::min(source.excess, -target.excess);
   const double step = kStep * share;
-  // A cache cannot evict keys that are still arriving. Small steps let it evict the least useful
-  // keys.
+  // A target that evicts cannot evict keys that are still arriving. Small migrations keep most of its keys eligible,
+  // so that it can evict the least useful ones.
   if (target.shard->cache) bytes_max = std::min(bytes_max, target.shard->room_bytes / 4);
   Limits limits{.bytes_max = bytes_max, .room_bytes = target.shard->room_bytes};
   if (source.shard->draining) {
@@ -538,7 +538,7 @@ class Planner {
   Decision decision_;
 };
 
-// Learners do not count, because a spare that joins is silent at first.
+// Returns false if reports are missing or too many voters look ill. Ignores learners, because new ones start silent.
 bool Planner::TrustsReports() {
   size_t voters = 0;
   size_t ill = 0;
@@ -634,7 +634,7 @@ Planner::Next Planner::SwapMembers(const ShardSurvey& shard, const NodeSurvey& o
               "it replaces the leader");
 }
 
-// Returns the free spare that would share the least with the other voters. The shard must have a leader.
+// Returns the free spare that shares its zone and host with the fewest other voters. The shard must have a leader.
 std::optional<Planner::Candidate> Planner::BestSpare(const ShardSurvey& shard,
                                                      const NodeSurvey& old) const {
   std::optional<Candidate> best;
@@ -676,7 +676,7 @@ Planner::Next Planner::ReplaceDead() {
   return std::nullopt;
 }
 
-// Copies a whole shard without urgency, so it waits for all other replacements.
+// Replaces a voter that shares a zone or host. This is costly and not urgent, so it waits for all other replacements.
 Planner::Next Planner::SpreadReplicas() {
   const std::vector<Spare>& spares = snapshot_.directory.spares;
   const auto reserved = [](const Spare& spare) { return spare.shard != kNoShard; };
@@ -727,8 +727,8 @@ Planner::Next Planner::RelieveIllLeader() {
   return std::nullopt;
 }
 
-// All shards share one cooldown, so that the counts include the last transfer. Migrating shards are
-// skipped, because a transfer would fail the migration.
+// Evens out the leaders over the hosts. All shards share one cooldown, so that the reports reflect the last transfer.
+// Migrating shards are skipped, because a transfer would fail the migration.
 Planner::Next Planner::SpreadLeaders() {
   std::map<std::string_view, int> leaders;
   for (const ShardSurvey& shard : shards_) {
@@ -894,8 +894,8 @@ Result<std::vector<Action>> PlanSlots(const Snapshot& snapshot, const Policy& po
                   fmt::format("no other shard has room for {} slots ({}) of the draining shard {}",
                               load.slots, DescribeBytes(load.bytes), load.id));
   }
-  // An empty plan must not suggest balance if only a lack of room causes it. But a full shard must
-  // not block the removal of another one.
+  // Report an error if only a lack of room leaves the plan empty, because an empty plan means balance. Skip this check
+  // while a shard drains, so that a full shard does not block the removal of another one.
   if (actions.empty() && std::ranges::none_of(loads, &ShardLoad::draining)) {
     for (ShardLoad& load : loads) load.room_bytes = std::numeric_limits<uint64_t>::max();
     if (const auto wanted = ChooseMigration(loads, policy.migration_bytes).action) {
