@@ -8,7 +8,7 @@
 
 #include "acl/users.h"
 #include "backup/archive_service.h"
-#include "backup/keys.h"
+#include "backup/key_rotation.h"
 #include "backup/restore.h"
 #include "base/clock.h"
 #include "base/mutex.h"

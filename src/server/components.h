@@ -14,7 +14,7 @@
 #include "membership/services.h"
 #include "memory/client_evictor.h"
 #include "memory/defragmenter.h"
-#include "memory/reclaimer.h"
+#include "memory/expiry_and_eviction.h"
 #include "net/loop_pool.h"
 #include "pubsub/keyspace_events.h"
 #include "pubsub/monitors.h"

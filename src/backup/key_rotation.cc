@@ -1,4 +1,4 @@
-#include "backup/keys.h"
+#include "backup/key_rotation.h"
 
 #include <algorithm>
 #include <chrono>

@@ -1,4 +1,4 @@
-#include "memory/reclaimer.h"
+#include "memory/expiry_and_eviction.h"
 
 #include <algorithm>
 #include <unordered_map>
