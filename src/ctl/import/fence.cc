@@ -386,12 +386,9 @@ SourceFence::SourceFence(const SourceAddress& named, const Options& options, Imp
 SourceFence::~SourceFence() = default;
 
 Status SourceFence::Survey(std::deque<SourceServer>& sources) {
-  // A promoted replica is no longer listed by its master, so only its old guard can tell.
+  // The last survey has also found the replicas of replicas, which no source lists.
   for (const std::unique_ptr<Guard>& guard : guards_) {
-    if (guard->was_replica() && guard->Renew().ok() && !guard->is_replica()) {
-      return {StatusCode::kAborted,
-              "a failover has promoted " + guard->address().address.ToString()};
-    }
+    if (guard->was_replica()) sources.front().NoteReplica(guard->address().address);
   }
   guards_.clear();
   run_ids_.clear();
@@ -401,6 +398,12 @@ Status SourceFence::Survey(std::deque<SourceServer>& sources) {
     SourceAddress address = source.address();
     address.identity = {ServerIdentity::Kind::kProcess, InfoField(info.text, "run_id")};
     KIWI_RETURN_IF_ERROR(AddGuard(address, /*streamed=*/true).status());
+  }
+  for (SourceServer& source : sources) {
+    KIWI_ASSIGN_OR_RETURN(const auto replicas, source.FindFormerReplicas(report_));
+    for (const SourceAddress& replica : replicas) {
+      KIWI_RETURN_IF_ERROR(AddGuard(replica, /*streamed=*/false).status());
+    }
   }
   return Renew();
 }

@@ -15,7 +15,7 @@ namespace {
 constexpr int64_t kHeldMs = 173'000'000'000'000;
 constexpr int64_t kHoldableMs = 10'000'000'000'000;
 
-// Both scripts take kHeldMs and kHoldableMs as their first arguments.
+// All scripts take kHeldMs and kHoldableMs as their first arguments.
 constexpr char kReleasedLua[] =
     "local function released(at) "
     "  at = at - ARGV[1] "
@@ -44,6 +44,10 @@ constexpr char kReleaseFieldsLua[] =
     "  end "
     "end "
     "return {count, page[1]}";
+// Sets the key's time to ARGV[3] if it is held.
+constexpr char kChangeHeldLua[] =
+    "if not released(redis.call('PEXPIRETIME', KEYS[1])) then return 0 end "
+    "return redis.call('PEXPIREAT', KEYS[1], ARGV[3])";
 
 // The form in which a command gives an expiry time.
 enum class Unit : uint8_t { kSeconds, kMs, kUnixSeconds, kUnixMs };
@@ -238,6 +242,11 @@ void HoldExpiry(int64_t now_ms, Command* command) {
 }
 
 void HoldFieldExpiries(std::string* payload) { ConvertFieldExpiries(HeldTime, payload); }
+
+Command ChangeHeldTime(const std::string& key, int64_t at_ms) {
+  if (at_ms >= kHoldableMs) return {"PEXPIREAT", key, std::to_string(at_ms)};
+  return ReleaseCall(kChangeHeldLua, {key}, std::to_string(HeldTime(at_ms)));
+}
 
 Result<uint64_t> ReleaseExpiries(Queryable* kiwi) {
   uint64_t released = 0;

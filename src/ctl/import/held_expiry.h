@@ -24,6 +24,10 @@ void HoldExpiry(int64_t now_ms, Command* command);
 // Holds the times of the hash fields in a DUMP payload. Other payloads stay as they are.
 void HoldFieldExpiries(std::string* payload);
 
+// Returns a command that moves the held time of `key` to the real time `at_ms`, and replies 1. If a client has
+// set the key's time, the command leaves it and replies 0.
+Command ChangeHeldTime(const std::string& key, int64_t at_ms);
+
 // Releases all held times in Kiwi. Clients may use the keys meanwhile. Returns how many times were held.
 Result<uint64_t> ReleaseExpiries(Queryable* kiwi);
 

@@ -315,6 +315,7 @@ class ReplicaFeed final : public Feed {
   ReplicationStream stream_;
   std::optional<uint64_t> master_offset_;  // The last one that the source has reported.
   bool close_ = false;
+  bool has_caught_up_ = false;  // At least once, while the source answered.
   bool source_ended_ = false;
   bool quiet_ = false;  // No write has come since CatchUpFully.
   uint64_t changes_ = 0;
@@ -446,6 +447,9 @@ void ReplicaFeed::Report() {
   const bool reached = master_offset_ && position >= *master_offset_;
   const Result<uint64_t> offset = AskOffset();
   const bool was_close = std::exchange(close_, reached && offset.ok());
+  if (close() && (offset.ok() || offset.status().code() == StatusCode::kInvalidArgument)) {
+    has_caught_up_ = true;
+  }
   if (close_ == was_close && second_ns_ - reported_ns_ < kFeedReportNs) return;
   reported_ns_ = second_ns_;
   std::string line = context_.label + std::to_string(replayer_->commands()) + " commands followed";
@@ -489,7 +493,7 @@ Status ReplicaFeed::OnSourceEnded(bool within_command) {
             "this node of the source has ended, but the others may take writes: start the import "
             "again from one of them, with --flush"};
   }
-  if (within_command || replayer_->in_transaction() ||
+  if (!has_caught_up_ || within_command || replayer_->in_transaction() ||
       stream_.offset() < master_offset_.value_or(0)) {
     return {StatusCode::kAborted,
             "the source ended before it had sent its last changes, so Kiwi lacks them"};

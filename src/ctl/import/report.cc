@@ -49,6 +49,12 @@ constexpr ImportJournal::Id kEverything = 0;
 constexpr uint64_t kLibrarySeed = UINT64_MAX;
 constexpr uint64_t kUserSeed = UINT64_MAX - 1;
 
+ImportJournal::Id UserId(std::string_view name, std::span<const std::string> rules = {}) {
+  ImportJournal::Id id = Hash64(name, kUserSeed);
+  for (const std::string& rule : rules) id = Hash64(rule, id);
+  return id;
+}
+
 // Returns an empty path if the environment names no folder.
 std::string StatePath(const std::string& name) {
   const char* const state = std::getenv("XDG_STATE_HOME");
@@ -93,12 +99,6 @@ ImportJournal::Id ImportJournal::LibraryId(std::string_view code) {
   return Hash64(code, kLibrarySeed);
 }
 
-ImportJournal::Id ImportJournal::UserId(std::string_view name, std::span<const std::string> rules) {
-  Id id = Hash64(name, kUserSeed);
-  for (const std::string& rule : rules) id = Hash64(rule, id);
-  return id;
-}
-
 void ImportJournal::Open(const std::string& fingerprint, bool resume, uint64_t expected_keys) {
   ids_left_ = expected_keys + kSpareIds;
   path_ = StatePath("import-" + fingerprint);
@@ -126,6 +126,23 @@ bool ImportJournal::Had(Id id) const { return std::ranges::binary_search(earlier
 
 bool ImportJournal::MayHaveHad(uint64_t db, std::string_view key) const {
   return Had(kEverything) || Had(KeyId(db, key));
+}
+
+// Each version of a user adds two ids: that of its name, and that of its rules plus the version's number.
+uint64_t ImportJournal::UserVersion(std::string_view name) const {
+  const Id id = UserId(name);
+  return std::ranges::equal_range(earlier_, id).size() + added_users_.count(id);
+}
+
+bool ImportJournal::HadUser(std::string_view name, std::span<const std::string> rules) const {
+  return Had(UserId(name, rules) + UserVersion(name));
+}
+
+void ImportJournal::AddUser(std::string_view name, std::span<const std::string> rules) {
+  added_users_.insert(UserId(name));
+  Add(UserId(name));
+  Add(UserId(name, rules) + UserVersion(name));
+  Flush();
 }
 
 void ImportJournal::Add(Id id) {

@@ -69,7 +69,6 @@ class ImportJournal {
   using Id = uint64_t;
   static Id KeyId(uint64_t db, std::string_view key);
   static Id LibraryId(std::string_view code);
-  static Id UserId(std::string_view name, std::span<const std::string> rules);
 
   explicit ImportJournal(ImportReport* report) : report_(report) {}
 
@@ -80,6 +79,10 @@ class ImportJournal {
   bool Had(Id id) const;
   // Returns true if an earlier import has recorded the key, or has overflowed its journal.
   bool MayHaveHad(uint64_t db, std::string_view key) const;
+  // Returns true if these rules are the user's last recorded ones, and an earlier import has recorded them.
+  bool HadUser(std::string_view name, std::span<const std::string> rules) const;
+  // Records and flushes the user's next version. A deleted user has no rules.
+  void AddUser(std::string_view name, std::span<const std::string> rules);
   // Buffers the id until Flush.
   void Add(Id id);
   void Flush();
@@ -88,11 +91,13 @@ class ImportJournal {
 
  private:
   void Load();
+  uint64_t UserVersion(std::string_view name) const;
 
   ImportReport* const report_;
   std::string path_;
   std::ofstream file_;
   std::vector<Id> earlier_;  // Sorted.
+  std::multiset<Id> added_users_;
   uint64_t ids_left_ = 0;
 };
 

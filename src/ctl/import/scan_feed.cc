@@ -239,6 +239,7 @@ Result<std::string> ScanFeed::ReadWriteMark() {
                   server_->address().address.ToString() +
                       " has restarted or failed over, so it may have taken writes that Kiwi lacks");
   }
+  server_->NotePeers(info.text);
   KIWI_RETURN_IF_ERROR(server_->CheckLink(info.text));
   if (!field("kvrocks_version").empty()) return field("sequence");
   const std::string changes = field("rdb_changes_since_last_save");

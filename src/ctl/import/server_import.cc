@@ -149,17 +149,19 @@ Status Comparison::CorrectExpiries(uint64_t db, const Keys& keys,
                                    const std::vector<KeyState>& theirs,
                                    std::vector<KeyState>* ours) {
   std::vector<Command> commands;
+  std::vector<std::pair<size_t, int64_t>> corrections;  // Each command's key index and time.
   for (size_t i = 0; i < keys.size(); ++i) {
     // A paused source hides the keys that have expired, and sends no DEL for them.
     const int64_t wanted_ms = theirs[i].payload.empty() ? 1 : theirs[i].expires_at_ms;
-    int64_t& at_ms = (*ours)[i].expires_at_ms;
-    if (wanted_ms == 0 || at_ms - kExpiryToleranceMs / 2 <= wanted_ms) continue;
-    at_ms = wanted_ms;
-    commands.push_back({"PEXPIREAT", keys[i], std::to_string(HeldTime(wanted_ms))});
+    if (wanted_ms == 0 || (*ours)[i].expires_at_ms - kExpiryToleranceMs / 2 <= wanted_ms) continue;
+    corrections.emplace_back(i, wanted_ms);
+    commands.push_back(ChangeHeldTime(keys[i], wanted_ms));
   }
   KIWI_ASSIGN_OR_RETURN(const Replies replies, kiwi_->AskAll(db, commands));
   for (size_t i = 0; i < replies.size(); ++i) {
-    if (replies[i].error) report_->Miss(KeyName(db, commands[i][1]), replies[i].text);
+    const auto [index, at_ms] = corrections[i];
+    if (replies[i].error) report_->Miss(KeyName(db, keys[index]), replies[i].text);
+    if (replies[i].integer && replies[i].number() == 1) (*ours)[index].expires_at_ms = at_ms;
   }
   return {};
 }
@@ -267,12 +269,12 @@ Result<std::string> CutoverWatch::Look() {
 
 // --- ServerImport ---
 
-std::string AdviceWhenClose(const ImportOptions& options, bool scans) {
+std::string AdviceWhenClose(const ImportOptions& options) {
   if (options.cutover) {
     return options.follow ? fmt::format(": kill -USR1 {} starts the cutover", getpid()) : "";
   }
-  return scans ? ": stop the writers of the source, press Ctrl-C, and then move the clients"
-               : ": clients can move to Kiwi; press Ctrl-C once none writes to the source";
+  return ": stop the writers of the source, press Ctrl-C, and move the clients if the exit code is "
+         "0";
 }
 
 Status CannotFence(const Status& why) {
@@ -328,7 +330,7 @@ class ServerImport {
   // Keeps the feeds' connections alive while the import is busy elsewhere.
   void KeepAlive();
 
-  // Fails if a signal, or the end of the source, has cancelled the cutover.
+  // Fails if another import has finished, or if a signal or the end of the source has cancelled the cutover.
   Status CheckNotStopped() const;
   // Proves that Kiwi has everything, and that the source takes no more writes.
   Status Verify();
@@ -518,6 +520,7 @@ Status ServerImport::CheckSource(SourceServer* source, const std::string& info) 
   if (is_target) {
     return {StatusCode::kInvalidArgument, "the source is this cluster itself, or a replica of it"};
   }
+  source->NotePeers(info);
   if (SourceIsKiwi() && follows()) KIWI_RETURN_IF_ERROR(source->MasterOffset().status());
   KIWI_RETURN_IF_ERROR(CheckIsMaster(info));
   if (source->IsReplica(info)) {
@@ -593,7 +596,7 @@ Status ServerImport::OpenFeed(SourceServer* server) {
                       .clock = clock_,
                       .keep_alive = [this] { KeepAlive(); }};
   if (source_.several()) context.label = server->address().address.ToString() + ": ";
-  if (!source_.several()) context.advice = AdviceWhenClose(options_, /*scans=*/false);
+  if (!source_.several()) context.advice = AdviceWhenClose(options_);
   std::string refusal;
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Feed> feed, OpenReplicaFeed(context, &refusal));
   if (feed == nullptr) {
@@ -603,7 +606,6 @@ Status ServerImport::OpenFeed(SourceServer* server) {
           "a scan is no snapshot. While the source takes writes, Kiwi can lack keys and hold parts "
           "of transactions; only the end of --cutover or --follow makes the copy exact");
     }
-    if (!source_.several()) context.advice = AdviceWhenClose(options_, /*scans=*/true);
     feed = MakeScanFeed(context, SourceReads());
   }
   feeds_.push_back(std::move(feed));
@@ -614,6 +616,7 @@ Status ServerImport::CopyData(SourceServer* server) {
   KIWI_RETURN_IF_ERROR(OpenFeed(server));
   return feeds_.back()->Copy([this] {
     if (target_->begun()) return Status();
+    KIWI_RETURN_IF_ERROR(target_->CheckNotMigrated(source_names_));
     KIWI_RETURN_IF_ERROR(target_->Begin());
     KIWI_RETURN_IF_ERROR(DeleteStaleLibraries());
     return users_ ? users_->Copy() : Status();
@@ -662,6 +665,7 @@ Status ServerImport::Follow() {
   int64_t users_due_ns = 0;
   for (bool was_close = false;
        !signals_->stop && !SourceEnded() && !(was_close && cutover_is_due());) {
+    KIWI_RETURN_IF_ERROR(target_->CheckNotMigrated(source_names_));
     if (const int64_t now_ns = clock_->MonotonicNs(); now_ns >= users_due_ns) {
       users_due_ns = now_ns + kUsersIntervalNs;
       KIWI_RETURN_IF_ERROR(UpdateUsers());
@@ -669,7 +673,7 @@ Status ServerImport::Follow() {
     for (const auto& feed : feeds_) KIWI_RETURN_IF_ERROR(feed->Step(wait_ms));
     const bool close = std::ranges::all_of(feeds_, &Feed::close);
     if (close && !was_close && source_.several()) {
-      PrintLine("all masters have caught up" + AdviceWhenClose(options_, scan_feeds_ > 0));
+      PrintLine("all masters have caught up" + AdviceWhenClose(options_));
     }
     if (close && !was_close && JsonEnabled()) PrintEvent("", {{"event", "caught_up"}});
     was_close = close;
@@ -695,6 +699,7 @@ uint64_t ServerImport::Changes() const {
 }
 
 Status ServerImport::CheckNotStopped() const {
+  KIWI_RETURN_IF_ERROR(target_->CheckNotMigrated(source_names_));
   if (!options_.cutover) return {};
   if (signals_->stop) return {StatusCode::kAborted, "stopped before the cutover"};
   if (!SourceEnded()) return {};
@@ -708,6 +713,11 @@ Status ServerImport::Verify() {
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
   if (compared.code() == StatusCode::kUnavailable) return compared;
   if (!compared.ok()) report_->Warn("nothing was compared: " + std::string(compared.message()));
+  for (SourceServer& server : source_.servers()) {
+    // The fence has made this check for a cutover.
+    if (!paused_ && !SourceEnded())
+      KIWI_RETURN_IF_ERROR(server.FindFormerReplicas(report_).status());
+  }
   return CheckNoWrites();
 }
 

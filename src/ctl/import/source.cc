@@ -195,10 +195,38 @@ Status SourceServer::CheckLink(const std::string& info) const {
           "the source is a replica that has lost its master, so it may lack writes"};
 }
 
+void SourceServer::NotePeers(const std::string& info) {
+  if (IsReplica(info)) AssumePeers();
+  for (const Member& replica : ListReplicas(info)) NoteReplica(replica.address);
+}
+
+Result<std::vector<SourceAddress>> SourceServer::FindFormerReplicas(ImportReport* report) {
+  std::vector<SourceAddress> found;
+  if (is_kiwi() || replicas_.empty()) return found;  // No replica can replace a node of Kiwi.
+  KIWI_ASSIGN_OR_RETURN(const Value info, Ask(0, {"INFO", "replication"}));
+  std::set<Address> unlisted = replicas_;
+  for (const Member& replica : ListReplicas(info.text)) unlisted.erase(replica.address);
+  for (const Address& address : unlisted) {
+    const SourceAddress replica{.address = address, .connect = source_.connect};
+    const Result<Value> reply = SourceServer(replica).Ask(0, {"INFO", "replication"});
+    const std::string role = reply.ok() ? InfoField(reply->text, "role") : "";
+    if (role == "master") {
+      return Status(StatusCode::kAborted, "a failover has promoted " + address.ToString() +
+                                              ", which may take writes that Kiwi lacks");
+    }
+    if (role.empty()) {
+      report->Warn("the replica " + address.ToString() + " is away; keep it stopped");
+    } else {
+      found.push_back(replica);
+    }
+  }
+  return found;
+}
+
 Result<uint64_t> SourceServer::MasterOffset() {
   if (is_kiwi()) KIWI_RETURN_IF_ERROR(AwaitCluster());
   KIWI_ASSIGN_OR_RETURN(const Value info, Ask(0, {"INFO", "replication"}));
-  if (IsReplica(info.text) || !ListReplicas(info.text).empty()) AssumePeers();
+  NotePeers(info.text);
   KIWI_RETURN_IF_ERROR(CheckLink(info.text));
   uint64_t offset = 0;
   if (!ParseUint64(InfoField(info.text, "master_repl_offset"), &offset)) {

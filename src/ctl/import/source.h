@@ -4,12 +4,14 @@
 #include <cstdint>
 #include <deque>
 #include <memory>
+#include <set>
 #include <string>
 #include <string_view>
 #include <utility>
 #include <vector>
 
 #include "client/client.h"
+#include "ctl/import/report.h"
 #include "ctl/member.h"
 #include "ctl/queries.h"
 #include "shard/core/slots.h"
@@ -65,9 +67,15 @@ class SourceServer final : public Queryable {
   bool IsReplica(const std::string& info) const;
   // Returns kAborted if this reply to INFO shows a replica that has lost its master.
   Status CheckLink(const std::string& info) const;
-  // Returns true if other nodes can take writes while this server is down. MasterOffset looks for them.
-  bool has_peers() const { return members_ > 1 || assumes_peers_; }
+  // Returns true if other nodes can take writes while this server is down.
+  bool has_peers() const { return members_ > 1 || assumes_peers_ || !replicas_.empty(); }
   void AssumePeers() { assumes_peers_ = true; }
+  // Remembers the peers that this reply to INFO shows. MasterOffset does so, too.
+  void NotePeers(const std::string& info);
+  void NoteReplica(const Address& replica) { replicas_.insert(replica); }
+  // Asks each remembered replica that the server no longer lists, and returns those that are still replicas.
+  // Warns of those that do not answer. Returns kAborted if one has become a master.
+  Result<std::vector<SourceAddress>> FindFormerReplicas(ImportReport* report);
 
   // Returns the server's replication offset. Fails as AskAll and CheckLink do, or with kInvalidArgument if the
   // server does not report it.
@@ -81,6 +89,7 @@ class SourceServer final : public Queryable {
   uint64_t selected_db_ = 0;
   size_t members_ = 0;  // Size of Kiwi's cluster at the start; 0 for other servers.
   bool assumes_peers_ = false;
+  std::set<Address> replicas_;  // All that were ever seen.
 };
 
 // A line of CLUSTER NODES.

@@ -270,8 +270,9 @@ Result<bool> ImportTarget::FollowerHasStream(const std::string& id) const {
 Status ImportTarget::CheckNotMigrated(const std::set<std::string>& names) const {
   const StateFile migrated = MigratedSources();
   const auto is_migrated = [&](const std::string& name) { return migrated.lines().contains(name); };
-  const bool adds_source = options_.only_this_node && !options_.flush && !options_.replace &&
-                           !names.empty() && std::ranges::none_of(names, is_migrated);
+  const bool will_overwrite = !begun_ && (options_.flush || options_.replace);
+  const bool adds_source = options_.only_this_node && !will_overwrite && !names.empty() &&
+                           std::ranges::none_of(names, is_migrated);
   if (adds_source || !storage::Exists(migrated.path())) return {};
   return {StatusCode::kInvalidArgument,
           "a migration to cluster " + cluster_id_ +

@@ -138,6 +138,7 @@ Status UserCopier::Copy() {
     KIWI_ASSIGN_OR_RETURN(const Value reply, kiwi_->Ask(0, {"ACL", "DELUSER", name}));
     if (reply.error) report_->Miss("the removal of the user " + name, reply.text);
     copied_->Erase(name);
+    journal_->AddUser(name, {});
     handled_.erase(name);
     before_.erase(name);
   }
@@ -164,15 +165,14 @@ Status UserCopier::CopyAll() {
   return own == wanted_.end() ? Status() : CopyUser(own->first, own->second);
 }
 
-bool UserCopier::YieldsToKiwi(const std::string& name, const Rules& rules, bool is_first) {
+bool UserCopier::YieldsToKiwi(const std::string& name, const Rules& rules) {
   // `default` ignores the journal, which may be older than the cluster and would leave it without a password.
   if (name == kDefaultUser) {
     if (!NeedsNoPassword(rules) || MayDoEverything(before_[name])) return false;
     report_->Warn("Kiwi keeps its restricted user default, because the source's has no password");
     return true;
   }
-  if (!is_first || options_.replace || !journal_->Had(ImportJournal::UserId(name, rules)))
-    return false;
+  if (options_.replace || !journal_->HadUser(name, rules)) return false;
   report_->Warn("an earlier import has copied the user " + name +
                 ", so Kiwi keeps what it has now (see --replace)");
   return true;
@@ -181,12 +181,12 @@ bool UserCopier::YieldsToKiwi(const std::string& name, const Rules& rules, bool 
 Status UserCopier::CopyUser(const std::string& name, const Rules& rules) {
   if (IsHandled(name, rules)) return {};
   const bool logs_in_anew = name == login_ && KeepsAccess(name, rules);
-  const bool is_first = handled_.insert_or_assign(name, rules).second;
+  handled_.insert_or_assign(name, rules);
   if (IsKept(name)) {
     PrintNote("Kiwi keeps its user " + name + " and its password");
     return {};
   }
-  if (YieldsToKiwi(name, rules, is_first)) return {};
+  if (YieldsToKiwi(name, rules)) return {};
   if (HadPassword(name) && NeedsNoPassword(rules)) {
     report_->Miss("the user " + name, "Kiwi keeps its own, because the source's has no password");
     return {};
@@ -202,10 +202,10 @@ Status UserCopier::CopyUser(const std::string& name, const Rules& rules) {
   return {};
 }
 
-Status UserCopier::SetUser(const std::string& name, Rules rules) {
-  const ImportJournal::Id id = ImportJournal::UserId(name, rules);
-  if (options_.channels_are_open) rules.emplace_back("allchannels");
-  KIWI_ASSIGN_OR_RETURN(Command command, WithoutUnknownCommands(kiwi_, std::move(rules), report_));
+Status UserCopier::SetUser(const std::string& name, const Rules& rules) {
+  Rules all = rules;
+  if (options_.channels_are_open) all.emplace_back("allchannels");
+  KIWI_ASSIGN_OR_RETURN(Command command, WithoutUnknownCommands(kiwi_, std::move(all), report_));
   command.insert(command.begin(), {"ACL", "SETUSER", name, "reset"});
   KIWI_ASSIGN_OR_RETURN(const Value reply, kiwi_->Ask(0, command));
   if (reply.error) {
@@ -213,8 +213,7 @@ Status UserCopier::SetUser(const std::string& name, Rules rules) {
     return {};
   }
   copied_->Add(name);
-  journal_->Add(id);
-  journal_->Flush();
+  journal_->AddUser(name, rules);
   return {};
 }
 

@@ -52,10 +52,10 @@ class UserCopier {
   bool HadPassword(const std::string& name) const;
   bool IsKept(const std::string& name) const;
   // Warns and returns true if the copy would undo an operator's change in Kiwi.
-  bool YieldsToKiwi(const std::string& name, const Rules& rules, bool is_first);
+  bool YieldsToKiwi(const std::string& name, const Rules& rules);
   bool IsHandled(const std::string& name, const Rules& rules) const;
   Status CopyUser(const std::string& name, const Rules& rules);
-  Status SetUser(const std::string& name, Rules rules);
+  Status SetUser(const std::string& name, const Rules& rules);
 
   Queryable* const source_;
   ShardedPipeline* const kiwi_;

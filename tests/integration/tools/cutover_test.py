@@ -204,6 +204,42 @@ def test_a_failover_before_the_pause_fails_the_cutover(node, master, replica, tm
         running.await_line("a failover has promoted")
 
 
+def test_the_promotion_of_a_late_replica_fails_the_cutover(node, master, start_reference, tmp_path):
+    late = start_reference(NO_DELAY)
+    with RunningImport(tmp_path, node, "--follow", "--cutover", "--skip-users", source_url(master)) as running:
+        running.await_line("starts the cutover")
+        follow(late, master)
+
+        def acknowledged():
+            return {line.split("offset=")[1].split(",")[0] for name, line in info(master, "replication").items()
+                    if name in ("slave0", "slave1") and "port=0," in line}
+
+        for _ in range(2):  # The import reads INFO after each acknowledgement.
+            before = acknowledged()
+            master.command("INCR", "n")
+            wait_until("the import acknowledges it", lambda old=before: acknowledged() != old)
+        ok(late.command("REPLICAOF", "NO", "ONE"))
+        running.start_cutover()
+        assert running.wait() == 2 and "a failover has promoted" in running.said()
+
+
+def test_a_replica_that_has_lost_its_link_is_paused(node, master, replica, tmp_path):
+    with RunningImport(tmp_path, node, "--follow", "--cutover", "--no-watch", source_url(master)) as running:
+        running.await_line("starts the cutover")
+        ok(replica.command("CONFIG", "SET", "masteruser", "nobody", "masterauth", "wrong"))
+        assert replica.command("CLIENT", "KILL", "TYPE", "master") == 1
+        running.start_cutover()
+        assert running.wait() == 0
+    assert info(replica, "clients")["paused_actions"] == "write"
+
+
+def test_a_waiting_import_ends_once_another_has_finished(node, master, tmp_path):
+    with RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as forgotten:
+        forgotten.await_line("starts the cutover")
+        succeeded(cut_over(master, node, "--flush", "--yes", "--no-watch"))
+        assert forgotten.wait() != 0 and "has finished" in forgotten.said()
+
+
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGKILL, *(
     pytest.param(how, marks=pytest.mark.slow) for how in (signal.SIGTERM, signal.SIGHUP))], ids=lambda how: how.name)
 def test_a_signal_under_the_pause_leaves_the_source_serving(how, node, master, tmp_path):
@@ -278,7 +314,7 @@ def test_a_repeated_import_destroys_no_newer_data(node, master, journals):
 
 def test_a_finished_migration_admits_only_other_nodes(node, master, start_reference, tmp_path):
     with RunningImport(tmp_path, node, "--follow", "--only-this-node", source_url(master)) as running:
-        running.await_line("clients can move")
+        running.await_line("stop the writers")
         assert running.finish() == 0
     assert node.command("DEL", "k") == 1
     alias = source_url(master).replace("127.0.0.1", "localhost")

@@ -89,7 +89,7 @@ class Import:
         return self.out.read_text()
 
     def wait_close(self):
-        wait_until("it has caught up", lambda: "clients can move" in self.said() or self.process.poll() is not None)
+        wait_until("it has caught up", lambda: "stop the writers" in self.said() or self.process.poll() is not None)
         assert self.process.poll() is None, self.said()
 
     def stop(self):
@@ -537,6 +537,44 @@ def test_the_end_of_a_master_with_a_replica_completes_nothing(node, start_refere
         run.wait_close()
         master.stop()
         assert run.stop() == 2 and "the others may take writes" in run.said(), run.said()
+
+
+@pytest.mark.parametrize("psync", [True, False])
+def test_following_fails_after_a_promotion(psync, node, start_reference, tmp_path):
+    master, replica = start_reference(NO_DELAY), start_reference(NO_DELAY)
+    follow(replica, master)
+    with RunningImport(tmp_path, node, "--follow", url(master) if psync else managed_url([master])) as running:
+        running.await_line("move the clients if the exit code is 0")
+        replica.command("REPLICAOF", "NO", "ONE")
+        assert running.finish() == 2 and "a failover has promoted" in running.said()
+
+
+def test_a_source_that_ends_during_the_copy_completes_nothing(node, start_reference, tmp_path):
+    source = start_reference(NO_DELAY)
+    source.command("SET", "k", 1)
+    node.command("CLIENT", "PAUSE", 600_000, "WRITE")
+    with RunningImport(tmp_path, node, "--follow", "--skip-users", url(source)) as running:
+        wait_until("it waits for Kiwi", lambda: info(node, "clients")["blocked_clients"] == "1")
+        source.process.kill()
+        node.command("CLIENT", "UNPAUSE")
+        assert running.wait() == 2
+
+
+def test_a_repeated_import_copies_a_return_to_earlier_rules(node, start_reference, tmp_path):
+    source = start_reference(NO_DELAY)
+    source.client().pipeline([("SET", "k", 1), ("ACL", "SETUSER", "support", "off", ">secret")])
+
+    def enabled():
+        return b"user support on" in b" ".join(node.command("ACL", "LIST"))
+
+    with RunningImport(tmp_path, node, "--follow", "--cutover", url(source)) as running:
+        running.await_line("starts the cutover")
+        source.command("ACL", "SETUSER", "support", "on")
+        wait_until("the change arrives", enabled)
+        assert running.finish() == 2
+    source.command("ACL", "SETUSER", "support", "off")
+    succeeded(ctl("import", url(source), node=node))
+    assert not enabled()
 
 
 def test_ctrl_c_ends_the_wait_for_the_data(node, start_reference, tmp_path):

@@ -248,10 +248,21 @@ def test_redis_6_may_claim_a_deleted_entry(node, tmp_path):
                               ("XGROUP", "CREATE", "x", "g", 0), ("XREADGROUP", "GROUP", "g", "a", "STREAMS", "x", ">"),
                               ("XDEL", "x", "1-1")])
     with RunningImport(tmp_path, node, "--follow", source_url(source)) as running:
-        running.await_line("clients can move")
+        running.await_line("stop the writers")
         assert len(source.command("XCLAIM", "x", "g", "b", 0, "1-1", "2-1", "JUSTID")) == 2
         assert running.finish() == 0 and "1 keys compared, 0 differences" in running.said()
     assert [entry[:2] for entry in node.command("XPENDING", "x", "g", "-", "+", 9)] == [[b"2-1", b"b"]]
+
+
+def test_the_comparison_with_redis_6_leaves_the_times_that_clients_have_set(node, tmp_path):
+    source = start_peer("redis-6.2", NO_DELAY)
+    source.client().pipeline([("SET", key, 1, "EX", 100) for key in ("extended", "late")])
+    with RunningImport(tmp_path, node, "--follow", source_url(source)) as running:
+        running.await_line("stop the writers")
+        node.client().pipeline([("SET", "session", 1, "EX", 3600), ("EXPIRE", "extended", 3600)])
+        node.command("PEXPIREAT", "late", node.command("PEXPIRETIME", "late") + HOUR_MS)  # Still held, as after a lag.
+        assert running.finish() == 1 and "2 differences" in running.said()
+    assert min(node.command("TTL", "session"), node.command("TTL", "extended")) > 100 >= node.command("TTL", "late")
 
 
 @pytest.mark.parametrize("peer", ["redis-7.0", "reference", "redis", "valkey"])
