@@ -210,14 +210,14 @@ Result<std::vector<SourceAddress>> SourceServer::FindFormerReplicas(ImportReport
     const SourceAddress replica{.address = address, .connect = source_.connect};
     const Result<Value> reply = SourceServer(replica).Ask(0, {"INFO", "replication"});
     const std::string role = reply.ok() ? InfoField(reply->text, "role") : "";
-    if (role == "master") {
-      return Status(StatusCode::kAborted, "a failover has promoted " + address.ToString() +
-                                              ", which may take writes that Kiwi lacks");
-    }
-    if (role.empty()) {
-      report->Warn("the replica " + address.ToString() + " is away; keep it stopped");
-    } else {
+    if (role == "slave") {
       found.push_back(replica);
+    } else if (reply.ok() || reply.status().code() == StatusCode::kInvalidArgument) {
+      return Status(StatusCode::kAborted, std::string(role.empty() ? "cannot ask whether " : "") +
+                                              "a failover has promoted " + address.ToString() +
+                                              ", which may take writes that Kiwi lacks");
+    } else {
+      report->Warn("the replica " + address.ToString() + " is away; keep it stopped");
     }
   }
   return found;

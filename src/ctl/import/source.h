@@ -74,7 +74,8 @@ class SourceServer final : public Queryable {
   void NotePeers(const std::string& info);
   void NoteReplica(const Address& replica) { replicas_.insert(replica); }
   // Asks each remembered replica that the server no longer lists, and returns those that are still replicas.
-  // Warns of those that do not answer. Returns kAborted if one has become a master.
+  // Warns of those that do not answer. Returns kAborted if one has become a master, or refuses
+  // to tell.
   Result<std::vector<SourceAddress>> FindFormerReplicas(ImportReport* report);
 
   // Returns the server's replication offset. Fails as AskAll and CheckLink do, or with kInvalidArgument if the

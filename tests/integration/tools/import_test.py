@@ -550,12 +550,14 @@ def test_following_fails_after_a_promotion(psync, node, start_reference, tmp_pat
 
 
 def test_a_source_that_ends_during_the_copy_completes_nothing(node, start_reference, tmp_path):
-    source = start_reference(NO_DELAY)
+    source = start_reference({"repl-diskless-sync-delay": 600})
     source.command("SET", "k", 1)
-    node.command("CLIENT", "PAUSE", 600_000, "WRITE")
     with RunningImport(tmp_path, node, "--follow", "--skip-users", url(source)) as running:
+        running.await_line("waiting for the source")
+        node.command("CLIENT", "PAUSE", 600_000, "WRITE")
+        source.command("CONFIG", "SET", "repl-diskless-sync-delay", 0)
         wait_until("it waits for Kiwi", lambda: info(node, "clients")["blocked_clients"] == "1")
-        source.process.kill()
+        source.kill()
         node.command("CLIENT", "UNPAUSE")
         assert running.wait() == 2
 
