@@ -38,7 +38,10 @@ def programs(seed, count):
 
 
 def outcome(reply):
-    return "error" if isinstance(reply, RespError) else reply
+    """Leaves out the wording of errors, and the one function of cjson that Redis 8 has and Valkey lacks."""
+    if isinstance(reply, RespError):
+        return "error"
+    return repr(reply).replace("decode_array_with_array_mt=function,", "")
 
 
 def run_on_valkey(reference, call):
