@@ -34,7 +34,7 @@ std::string FindBuildId(const char* notes, size_t size) {
   return {};
 }
 
-// dl_iterate_phdr visits the program before its libraries, so the first call ends the iteration.
+// Callback for dl_iterate_phdr, which visits the program before its libraries. Returns 1 to stop after the program.
 int OnObject(dl_phdr_info* object, size_t, void* found) {
   for (int i = 0; i < object->dlpi_phnum; ++i) {
     const auto& part = object->dlpi_phdr[i];

@@ -12,8 +12,8 @@ namespace kiwi {
 // unit, and frees the thread's caches when the thread ends.
 void PrepareMpfrThread();
 
-// A value type, usable on any thread. Unlike the x87 unit, it keeps all 64 bits of subnormal
-// numbers, which makes no difference in the 17 decimals that it prints.
+// An 80-bit float with value semantics, usable on any thread. Unlike the x87 unit, it keeps all 64 bits of
+// subnormal numbers, which makes no difference in the 17 decimals that ToString prints.
 class Extended {
  public:
   // Constructs zero.

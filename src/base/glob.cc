@@ -5,7 +5,7 @@
 namespace kiwi {
 namespace {
 
-// A match fails after this many steps, since its cost can be the product of both lengths.
+// GlobMatch gives up on a costly match after this many steps, because the cost can reach |pattern| * |text|.
 constexpr size_t kMaxSteps = 10'000'000;
 
 unsigned char FoldCase(char c, bool ignore_case) {
@@ -13,7 +13,8 @@ unsigned char FoldCase(char c, bool ignore_case) {
   return ignore_case && byte >= 'A' && byte <= 'Z' ? static_cast<unsigned char>(byte + 32) : byte;
 }
 
-// `pattern` starts after the '['. Sets *used to the length of the class, including its ']'.
+// Returns true if the byte `text` is in the class. `pattern` starts after the '['. Sets *used to the length of the
+// class, including its ']'.
 bool ClassMatches(std::string_view pattern, char text, bool ignore_case, size_t* used) {
   const unsigned char wanted = FoldCase(text, ignore_case);
   size_t i = 0;
@@ -93,7 +94,7 @@ bool GlobMatch(std::string_view pattern, std::string_view text, bool ignore_case
     } else {
       matches = false;
     }
-    steps += 1 + used / 16;  // A class can be as long as the pattern.
+    steps += 1 + used / 16;  // A class can be long, so count its length too.
     if (steps > kMaxSteps && steps > usual) matches = false;
   }
   if (excess != nullptr && steps > usual) *excess += steps - usual;

@@ -20,8 +20,8 @@ namespace {
 
 constexpr uint16_t kCrc16Polynomial = 0x1021;
 
-// Eight tables fold eight bytes per step. Speed matters, because each command computes the slot of
-// its key several times.
+// Lookup tables for a CRC16 that handles eight bytes per step. Speed matters, because each command computes the
+// slot of its key several times.
 constexpr auto kCrc16Tables = [] {
   std::array<std::array<uint16_t, 256>, 8> t{};
   for (unsigned i = 0; i < 256; ++i) {
@@ -68,8 +68,8 @@ uint16_t Crc16(std::string_view s) {
   return static_cast<uint16_t>(crc);
 }
 
-// Returns false if the key certainly has no hash tag. Most keys have none, and are too short for
-// memchr to pay off.
+// Returns false if the key certainly has no hash tag. Searches for '{' a word at a time, because most keys are too
+// short for memchr to pay off.
 bool MayHaveTag(std::string_view key) {
   constexpr uint64_t kOnes = 0x0101010101010101;
   constexpr size_t kLong = 64;
@@ -91,7 +91,7 @@ bool MayHaveTag(std::string_view key) {
     return any(read(uint64_t{}, size - 8));
   }
   if (size >= 4) return any(read(uint32_t{}, 0) | read(uint32_t{}, size - 4) << 32);
-  return size > 2 && key[0] == '{';  // the shortest tag
+  return size > 2 && key[0] == '{';  // with 3 bytes, only "{x}" has a tag
 }
 
 }  // namespace

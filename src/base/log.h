@@ -108,8 +108,8 @@ struct LogRecord {
   std::string_view text;  // an event, then key=value or key="a value" fields
 };
 
-// Returns the line with its newline. Unquoted numbers, true and false keep their type, except in trace ids.
-// A field whose name is taken gets the suffix "_". Invalid UTF-8 becomes U+FFFD.
+// Returns the JSON line, with its newline. Unquoted numbers, true and false become JSON numbers and booleans,
+// except for trace ids. A field whose name is already used gets the suffix "_". Invalid UTF-8 becomes U+FFFD.
 std::string JsonLogLine(const LogRecord& record);
 
 }  // namespace kiwi

@@ -76,7 +76,7 @@ size_t LogFile::WriteLines(std::string_view lines) {
 }
 
 bool LogFile::Sync() {
-  // A pipe or a terminal cannot be synced.
+  // EINVAL means a pipe or a terminal, which cannot be synced, so it is no failure.
   return !std::exchange(unsynced_, false) || fdatasync(fd_) == 0 || errno == EINVAL;
 }
 

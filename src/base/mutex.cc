@@ -7,7 +7,7 @@
 namespace kiwi {
 namespace {
 
-// Stripes are held for about a microsecond: a short spin saves most sleeps.
+// Spins before sleeping. Keyspace stripes are held for about a microsecond, so this avoids most sleeps.
 constexpr int kSpins = 64;
 
 void Pause() {

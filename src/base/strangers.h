@@ -17,10 +17,10 @@ using PeerSource = uint64_t;
 // Returns the source of a connected socket. Unix sockets and broken connections share one source.
 PeerSource SourceOf(int fd);
 
-// Slows down password guessing. A source may fail ten times in a burst, and then ten times per second.
-// Beyond that, replies to its logins are delayed. That includes successful logins, or a guesser would
-// know from a late reply that the password was wrong. No login is refused or delayed by more than
-// kDelayMsMax, so nobody can lock others out. Thread-safe, and of fixed size.
+// Slows down password guessing. A PeerSource may fail ten logins in a burst, and then ten per second. Beyond that,
+// replies to its logins are delayed. That includes successful logins, or a guesser would know from a late reply
+// that the password was wrong. No login is refused, and none is delayed by more than kDelayMsMax, so nobody can
+// lock others out. Thread-safe, and uses a fixed amount of memory.
 class LoginThrottle {
  public:
   static constexpr int64_t kFailureMs = 100;
@@ -36,7 +36,7 @@ class LoginThrottle {
  private:
   const uint64_t seed_;
   Mutex mu_;
-  // Indexed by the hash of a source: when its penalty ends. Each failed login adds kFailureMs.
+  // For each hash of a PeerSource, the time at which its penalty ends. Each failed login adds kFailureMs.
   std::array<int64_t, 4096> paid_off_ms_ KIWI_GUARDED_BY(mu_) = {};
 };
 
@@ -51,9 +51,9 @@ struct Evictable {
   Stage stage = Stage::kSilent;
 };
 
-// Returns the index of the connection to evict. `connections` must be non-empty and ordered oldest
-// first. Silent connections are evicted first, and authenticated ones last. Within a stage, the
-// source with the most connections loses its oldest.
+// Returns the index of the connection to evict. `connections` must be non-empty and ordered oldest first. Normally
+// picks a connection that has sent nothing (kSilent), then one that has not logged in (kTalking), and a logged-in
+// one last. Within that group, it picks the oldest connection of the source that has the most.
 size_t ChooseEvicted(std::span<const Evictable> connections);
 
 }  // namespace kiwi

@@ -19,7 +19,7 @@ size_t PrintableLength(std::string_view text) {
     if ((c & 0xc0) != 0x80) return 0;
     point = point << 6 | (c & 0x3f);
   }
-  // Below these limits lie control characters and overlong forms.
+  // The lowest accepted code point for each length. Lower ones are control characters or overlong encodings.
   constexpr uint32_t kPointMin[] = {0, 0, 0xa0, 0x800, 0x10000};
   const bool surrogate = point >= 0xd800 && point < 0xe000;
   return point >= kPointMin[length] && point <= 0x10ffff && !surrogate ? length : 0;

@@ -66,7 +66,8 @@ class ServiceThread {
 
   // Queues a task. Returns false if `tasks_max` tasks are waiting, or after Stop.
   bool Post(std::function<void()> task);
-  // Returns a handler that runs `answer` on this thread for each request. It replies with kBusy if Post fails.
+  // Wraps `answer` in an asynchronous request handler, which any thread may call. The handler posts a task that
+  // passes the result of `answer` to the Reply, or replies with kBusy if Post fails.
   std::function<void(std::string, Reply)> Handler(
       std::function<Result<std::string>(const std::string&)> answer);
   void Wake();

@@ -21,7 +21,8 @@ inline constexpr size_t kNoteEachMax = 4096;
 
 // --- value_bytes: of a stored value ---
 
-// A larger value is stored outside its object, because a page of up to 32 objects is written whole.
+// A larger value is stored outside its Object, because a checkpoint copies the inline values of up to 32 objects at
+// once.
 inline constexpr size_t kInlineValueMax = 1536;
 // A string of at most this size is always copied into the reply under the lock, without a cursor.
 inline constexpr size_t kNotWorthCursor = 4 << 10;
@@ -31,14 +32,14 @@ inline constexpr size_t kSmallValueBytes = 8 << 10;
 inline constexpr size_t kMaxBytesOnLoop = 64 << 10;
 // A read copies at most this much under its locks, and defers the rest of its reply.
 inline constexpr size_t kMaxBytesAtOnce = 1 << 20;
-// A pass over a connection's requests ends when its replies exceed this size, so that they can be sent.
+// A connection pauses executing requests once its unsent replies exceed this size, so that they can be sent.
 inline constexpr size_t kPassReplyBytesMax = 1 << 20;
-// Larger values are freed in the background (Reaper), since freeing a megabyte may take 100 microseconds.
+// Larger values are freed in the background (LazyFree), since freeing a megabyte may take 100 microseconds.
 inline constexpr size_t kFreeInlineMaxBytes = 1 << 20;
 
 // --- arguments: of a command ---
 
-// A net loop neither runs nor begins a command with more arguments.
+// A command with more arguments always goes to a worker; a net loop does not even prepare it.
 inline constexpr size_t kFewArguments = 64;
 // PFCOUNT merges at most this many keys under their locks.
 inline constexpr size_t kMaxKeysAtOnce = 128;
@@ -52,18 +53,19 @@ inline constexpr size_t kShortGrowth = 64 << 10;
 // A write that adds at most this much is admitted as long as maxmemory is not yet exceeded, as in
 // Redis. A larger write must fit below the limit.
 inline constexpr size_t kSmallWriteBytes = 64 << 10;
-// A batch ends after this many bytes of requests.
+// A session stops adding requests to a batch once they have this many bytes.
 inline constexpr size_t kMaxBatchBytes = 256 << 10;
-// A net loop runs no batch with more bytes of requests, and applies no pass with more.
+// A batch of requests, a transaction or a set of encoded writes above this size is too slow for a net loop.
 inline constexpr size_t kFastBytes = 1 << 20;
 // An argument of this size or more is uploaded to the log ahead of its command.
 inline constexpr size_t kUploadBytesMin = 2 << 20;
 
 // --- commands: of a pipeline or a transaction ---
 
-// In one pass, a net loop runs at most this many calls that count as short only because their values are small.
+// A net loop may run a normally slow command itself if its values are small, but only this many times in one pass
+// over a batch (request::Pass).
 inline constexpr size_t kSmallCallsMax = 32;
-// A pass may attach this many reads to its writes.
+// At most this many reads that follow a write in a pipeline are handed to the applier along with the writes.
 inline constexpr size_t kAttachedReadsMax = 128;
 // A batch has at most this many requests.
 inline constexpr size_t kMaxBatchRequests = 1024;

@@ -58,8 +58,8 @@ struct TraceLine {
   std::string text;
 };
 
-// Records a stage of a traced request, and logs it at kInfo, rate-limited so that clients cannot fill the
-// disk. Does nothing if spans are enabled and `id` is a W3C traceparent.
+// Keeps a line about a traced request for RAFT.TRACE, and logs it at kInfo. The logging is rate-limited, so that
+// clients cannot fill the disk. Does nothing if spans are enabled and `id` is a W3C traceparent.
 void LogTraceStage(size_t module, std::string_view id, std::string line);
 void KeepTraceLine(std::string_view id, std::string_view module, std::string_view text);
 // Returns the retained lines of a request, oldest first.
@@ -129,7 +129,7 @@ class SpanQueue {
   uint64_t dropped() const { return dropped_.load(std::memory_order_relaxed); }
 
  private:
-  // Every request reads these two, so they share no cache line with the fields that change.
+  // Every request reads enabled_ and one_in_, so alignas keeps the often-written fields off their cache line.
   std::atomic<bool> enabled_{false};
   std::atomic<uint64_t> one_in_{0};
 

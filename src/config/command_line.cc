@@ -108,7 +108,7 @@ Result<CommandLine> ParseCommandLine(std::span<const std::string> args) {
 std::vector<std::string> MaskSecrets(std::span<const std::string> args) {
   std::vector<std::string> shown(args.begin(), args.end());
   bool secret = false;
-  bool awaits_text = false;  // As in ParseCommandLine, such a value may begin with dashes.
+  bool awaits_text = false;  // The next argument is a value, even if it begins with dashes.
   for (std::string& arg : shown) {
     size_t value_begin = 0;
     if (!std::exchange(awaits_text, false) && arg.starts_with("--") && arg.size() > 2) {

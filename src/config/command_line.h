@@ -30,7 +30,8 @@ struct CommandLine {
   bool reads_stdin = false;  // The caller must put kStandardInput before the other overrides.
   std::string file;          // Empty if there is none.
   std::string restore_from;  // The backup to start from, or empty.
-  // These three need restore_from. The texts are empty if they were not given.
+  // --until-index, --until-time and --keep-ttl, which require restore_from. A string is empty if its flag was not
+  // given.
   std::string until_index;
   std::string until_time;
   bool keep_ttl = false;
@@ -43,7 +44,7 @@ Result<CommandLine> ParseCommandLine(std::span<const std::string> args);
 // Returns the arguments with kMaskedArgument in place of each secret.
 std::vector<std::string> MaskSecrets(std::span<const std::string> args);
 
-// Removes --restore-from and its companions from arguments that ParseCommandLine has accepted.
+// Removes --restore-from, --until-index, --until-time and --keep-ttl from arguments that ParseCommandLine has accepted.
 void RemoveRestoreArgs(std::vector<std::string>* args);
 
 // Returns the text of --help, which fits on a screen of 24 lines and 80 columns.

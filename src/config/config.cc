@@ -277,7 +277,7 @@ std::optional<SetError> Config::SetLocked(NameValues pairs) {
     MutexLock lock(mu_);
     values_ = before;
   }
-  // The listeners have accepted the old values before, so errors are ignored.
+  // Roll back by calling the listeners again. They have accepted the old values before, so errors are ignored.
   for (const Listener* const listener : called) (void)(*listener)(*this);
   return error;
 }

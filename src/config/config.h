@@ -66,7 +66,7 @@ class Config {
     MutexLock lock(mu_);
     return ReadValues(rows_of, values_);
   }
-  // Return one value. GetNumber also serves yes/no options.
+  // These getters return the value of one option. GetNumber returns 1 or 0 for a yes/no option.
   std::string GetText(std::string_view name) const { return At(IndexOf(name)).text; }
   int64_t GetNumber(std::string_view name) const { return At(IndexOf(name)).number; }
   std::vector<std::string> GetWords(std::string_view name) const { return At(IndexOf(name)).words; }
@@ -92,12 +92,12 @@ class Config {
     apply(Read(rows_of));
     OnChange(rows_of, apply);
   }
-  // Returns true if the running Set names the option. Only for listeners.
+  // Returns true if the CONFIG SET in progress names this option. Only listeners may call it.
   bool IsBeingSet(std::string_view name) const;
 
-  // Connects the replicated options. `in_force` returns the cluster's values by name. Find, List, Set and
-  // Rewrite use those, while Read returns the values from startup or from the last Set. Set calls `change` if it names
-  // one of these options.
+  // Registers the callbacks for the options that are replicated through the Raft log. `in_force` returns the cluster's
+  // current values by name, which Find, List, Set and Rewrite use. Read still returns the values from startup or from
+  // the last Set. Set calls `change` if it names a replicated option.
   using InForce = std::function<std::vector<std::pair<std::string_view, int64_t>>()>;
   void BindReplicated(InForce in_force, Listener change) {
     in_force_ = std::move(in_force);
@@ -142,7 +142,7 @@ class Config {
   static Result<std::unique_ptr<Config>> ReadSources(std::string_view text, const std::string& path,
                                                      std::span<const Override> overrides,
                                                      std::span<const Variable> variables);
-  // Reads the secret from its file, if it has one.
+  // Loads the value of a secret option from the file named by its NAME-file option, if that is set.
   Status ReadSecretFile(size_t option);
   Status CheckConflicts() const;
   Status CheckNextStart(std::string_view text) const;
@@ -157,7 +157,7 @@ class Config {
   // Calls the listeners of being_set_ until one refuses, and appends each to `called`.
   std::optional<SetError> Notify(NameValues pairs, std::vector<const Listener*>* called)
       KIWI_REQUIRES(set_mu_);
-  // Makes the changes that go through the log.
+  // Applies the parts of a Set that go through the Raft log: the replicated options and requirepass.
   std::optional<SetError> Commit(NameValues pairs) const;
   // Implements Where. If `option` has its default and `with` is not empty, reports where the option `with` was set.
   std::string WhereLocked(size_t option, std::string_view with = {}) const KIWI_REQUIRES(mu_);

@@ -52,7 +52,7 @@ std::vector<Directive> DirectivesIn(std::string_view text) {
 
 struct ParseState {
   std::string_view rest;
-  std::string_view current;  // The last line read. inih may see only its start.
+  std::string_view current;  // The last line read, in full. inih may get a truncated copy.
   int line = 0;
   bool indented = false;       // True if `current` is indented.
   bool section_is_new = true;  // True until the section's first key.
@@ -77,7 +77,8 @@ char* NextLine(char* out, int size, void* stream) {
   return out;
 }
 
-// Returns the value of a line. inih's own is unusable: it truncates long lines, and ignores quotes and # comments.
+// Returns the value in an INI line. The value that inih reports is unusable, because inih truncates long lines and does
+// not recognize quotes or # comments.
 std::string_view ValueIn(std::string_view line, std::string_view key, bool continues) {
   line.remove_suffix(IniComment(line, key).size());
   if (!continues) line.remove_prefix(std::min(line.find_first_of("=:") + 1, line.size()));
@@ -135,7 +136,8 @@ std::string_view IniComment(std::string_view line, std::string_view key) {
     if (i == 0 || !IsSpace(line[i - 1]) || (line[i] != ';' && line[i] != '#')) continue;
     const size_t end = line.find_last_not_of(" \t", i - 1) + 1;
     const bool begins_word = line[i] == '#' && i + 1 < line.size() && !IsSpace(line[i + 1]);
-    // A password may begin with #, and so does a password hash in the rules of a user.
+    // "#word" is not a comment at the start of a value, where it may be a password, or in a `user` line, where it is a
+    // password hash.
     const bool first = end > 0 && line.find_first_of("=:") == end - 1;
     if (!begins_word || !(first || AsciiLower(key) == "user")) return line.substr(end);
   }
@@ -174,7 +176,7 @@ Result<std::string> ReadConfigFile(const std::string& path) {
 
 Status CheckRereadable(const std::string& path) {
   struct stat info{};
-  // The reader reports a missing file or a directory.
+  // Accept a missing file or a directory here, because ReadConfigFile reports those.
   if (path == "/dev/null" || ::stat(path.c_str(), &info) != 0 || S_ISREG(info.st_mode) ||
       S_ISDIR(info.st_mode))
     return {};

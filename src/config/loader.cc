@@ -93,20 +93,21 @@ Result<std::vector<std::string>> ExpandPattern(const std::string& pattern) {
 
 constexpr std::string_view kVariablePrefix = "KIWI_";
 
-// For a service named kiwi or kiwi-metrics, Kubernetes gives each pod of the namespace variables such
-// as KIWI_PORT=tcp://10.0.0.1:6379, KIWI_PORT_6379_TCP_ADDR and KIWI_METRICS_SERVICE_HOST.
+// Returns true for a variable that Kubernetes sets to the address of a service. For a service named kiwi, each pod of
+// the namespace gets KIWI_PORT=tcp://10.0.0.1:6379, which must not be read as the option `port`.
 bool IsServiceLink(std::string_view name, std::string_view text) {
   if (!name.ends_with("_PORT")) return false;
   return text.starts_with("tcp://") || text.starts_with("udp://") || text.starts_with("sctp://");
 }
 
-// Returns true for the other variables that Kubernetes or Docker's --link set for a service.
+// Returns true for variables with which Kubernetes or Docker's --link describe a service, such as
+// KIWI_PORT_6379_TCP_ADDR and KIWI_METRICS_SERVICE_HOST.
 bool IsServiceDetail(std::string_view name) {
   return name == "KIWI_NAME" || name.find("_SERVICE_") != std::string_view::npos ||
          name.find("_PORT_") != std::string_view::npos;
 }
 
-// Returns the variables whose names begin with the prefix, except for links to services.
+// Returns the non-empty KIWI_ variables, except for those that match IsServiceLink.
 std::map<std::string, std::string> PrefixedVariables() {
   std::map<std::string, std::string> found;
   for (char** next = environ; *next != nullptr; ++next) {
@@ -122,12 +123,13 @@ std::map<std::string, std::string> PrefixedVariables() {
 
 // Returns the option that an unknown variable may be a misspelling of, if any. Other programs use the prefix too.
 std::optional<size_t> OptionMeantBy(const std::string& name) {
-  constexpr size_t kLettersMin = 4;  // A shorter word is close to anything short.
+  constexpr size_t kLettersMin = 4;  // Shorter names resemble too many options.
   std::string words = name.substr(kVariablePrefix.size());
   if (words.size() < kLettersMin || IsServiceDetail(name)) return std::nullopt;
   if (words.starts_with("CTL_")) return std::nullopt;  // A flag of kiwi-ctl.
   std::ranges::replace(words, '_', '-');
-  // Catches a variable that adds the section to a Redis option's name, which only flags may do.
+  // Recognize a name such as KIWI_NETWORK_PORT. A flag may add the section to a Redis option's name, but a variable may
+  // not.
   if (const size_t dash = words.find('-'); dash != std::string::npos) {
     if (const auto option = FindOption(std::string(words).replace(dash, 1, "."))) return option;
   }
@@ -309,8 +311,8 @@ void Loader::Store(size_t option, Value value, const std::string& source, std::s
   places_[option] = std::move(place);
 }
 
-// Returns `users`, whose last line is new, without the lines that other sources gave for that user. They occur because
-// CONFIG REWRITE copies the users of all sources into the main file.
+// Returns `users` without the lines in which other sources define the same user as the last line, which `source` has
+// just added. Such duplicates occur because CONFIG REWRITE copies the users of all sources into the main file.
 Value Loader::WithoutOverriddenUser(const Value& users, const std::string& source) {
   const std::string name = FirstWord(users.words.back());
   user_sources_.push_back(source);

@@ -65,7 +65,8 @@ class Loader {
   Status ReadVariable(size_t option, const std::string& text);
   Status Include(std::span<const std::string> arguments, const std::string& where);
   Status IncludeFile(const std::string& path);
-  // `source` is the file, or the command line.
+  // Sets the option's value. `source` names the file, variable or command line that gave the value, and `place` is its
+  // location for messages.
   void Store(size_t option, Value value, const std::string& source, std::string place);
   Value WithoutOverriddenUser(const Value& users, const std::string& source);
 

@@ -57,7 +57,8 @@ inline constexpr int64_t kUint32Max = std::numeric_limits<uint32_t>::max();
 inline constexpr int64_t kKiB = 1024;
 inline constexpr int64_t kMiB = 1024 * kKiB;
 
-// As a row's default, stands for the initializer of its field. For structs that are also used without a configuration.
+// Pass this as a row's default to take the default from the field's initializer. Useful for structs that are also used
+// without a Config.
 inline constexpr std::string_view kFromField = "<field>";
 
 // The classes of notify-keyspace-events, in the order in which Redis shows them. A stands for the first ten.
@@ -149,7 +150,7 @@ struct OptionSpec {
   // Returns the name that CONFIG GET shows: "port", "raft.fsync".
   constexpr std::string_view shown_name() const { return Has(kRedis) ? name : full_name; }
 
-  // Return the row with the value of another option as its upper bound.
+  // AtMost and Below return a copy of the row whose upper bound is the value of another option.
   constexpr OptionSpec AtMost(std::string_view option) const {
     OptionSpec row = *this;
     row.bound = option;

@@ -23,7 +23,7 @@ constexpr OptionSpec Integers(std::string_view name, Field field, std::string_vi
 }
 
 constexpr OptionSpec kUnimplemented[] = {
-    // These rows allow only values that match Kiwi's behaviour. FindConflict does that check for replicaof.
+    // These rows allow only values that match Kiwi's behaviour. The value of replicaof is checked in FindConflict.
     Enum("compat.bind-source-addr", {}, "", "|", kMutable | kRestricted,
          "The routing table chooses the address of outgoing connections; set it there."),
     Enum("compat.cluster-allow-reads-when-down", {}, "no", "no", kMutable | kRestricted,

@@ -410,7 +410,7 @@ const Table& GetTable() {
 void TableBuilder::AddRows(const Rows& rows) {
   for (OptionSpec row : rows) {
     if (row.fallback == kFromField) row.fallback = Keep(DefaultFromField(row));
-    row.field = {};  // It points into a temporary struct.
+    row.field = {};  // The field points into a temporary struct.
     rows_.push_back(row);
     if (!HasFileOption(row)) continue;
     const std::string doc = fmt::format(
@@ -609,7 +609,8 @@ Result<Value> ParseValueText(const OptionSpec& row, std::string_view text, bool 
     return Bad("unbalanced quotes");
   }
   if (!TakesSeveralWords(row) && words.empty()) words.emplace_back();
-  // In Kiwi's own lists, such as those of passwords, a quoted word may hold blanks.
+  // ParseArguments would split a lone quoted word at its blanks. Bypass it for Kiwi's own list options, where a word
+  // such as a password may contain blanks.
   if (verbatim || (TakesSeveralWords(row) && !row.Has(kRedis)))
     return ParseValue(row, words, current);
   return ParseArguments(row, words, current);

@@ -40,7 +40,8 @@ class TableBuilder {
   std::deque<std::string> texts_;
 };
 
-// server/options.cc defines these two functions, because only that folder knows all features.
+// AddFeatureOptions and FindFeatureConflict are defined in server/options.cc, because only src/server knows all
+// features.
 void AddFeatureOptions(TableBuilder* table);
 std::optional<Conflict> FindFeatureConflict(std::span<const Value> values);
 
@@ -52,13 +53,13 @@ std::span<const Value> DefaultValues();
 
 // Returns the index of an option that must exist, given its shown or its full name.
 size_t IndexOf(std::string_view name);
-// Accepts any spelling of a name or an alias, in any case.
+// Returns the index of the option with this name or alias, in any letter case, or nullopt if there is none.
 std::optional<size_t> FindOption(std::string_view name);
 // Looks up a key of an INI file.
 std::optional<size_t> FindOption(std::string_view section, std::string_view name);
 bool IsSection(std::string_view section);
 
-// Return the most similar known name, or an empty string if none is close.
+// These functions return the most similar known name, or an empty string if none is close.
 std::string NearestOption(std::string_view name);
 std::string NearestOption(std::string_view section, std::string_view name);
 std::string NearestSection(std::string_view section);
@@ -92,7 +93,7 @@ Result<Value> ParseValueText(const OptionSpec& row, std::string_view text, bool 
 // Parses the words after --name. One word may hold several (`--bind "a b"`), and true and false mean yes and no.
 Result<Value> ParseArguments(const OptionSpec& row, std::span<const std::string> words,
                              const Value& current);
-// Returns the value with this Value::number.
+// Returns the option's Value whose `number` field equals `number`, or an error if the option does not allow it.
 Result<Value> ParseNumber(const OptionSpec& row, int64_t number);
 // Parses a secret's file or variable. Quotes have no special meaning. A single value loses its final line breaks, and
 // white space separates several values. Errors never quote `text`.

@@ -1,4 +1,5 @@
-// Plants commands that stop every node that applies them, to practise docs/guides/poison.md.
+// Makes chosen commands hang or crash every node that applies them, to rehearse the recovery in
+// docs/guides/poison.md.
 #pragma once
 
 #include <atomic>

@@ -39,7 +39,8 @@ struct LogLinear {
 
 // For percentiles: about 1 us to 1 s, with an error of at most 6 %, in 2.5 KiB.
 using FineBuckets = LogLinear<4, 10, 30>;
-// For numerous histograms: about 1 us to 17 s, with an error of at most 25 %, in 0.8 KiB.
+// A smaller layout, for histograms that exist in large numbers: about 1 us to 17 s, with an error of at most 25 %, in
+// 0.8 KiB.
 using CoarseBuckets = LogLinear<2, 10, 34>;
 
 // A histogram for one writer at a time. Any thread may read it through HistogramSum.
@@ -66,7 +67,7 @@ class HistogramSum {
     uint64_t cumulative = 0;  // Records below the bound.
   };
 
-  // The cell may be written meanwhile.
+  // Adds the counts of `cell`. Another thread may record into the cell meanwhile.
   template <typename Layout>
   void Add(const HistogramCell<Layout>& cell) {
     upper_ns_ = &Layout::UpperNs;

@@ -180,7 +180,8 @@ Status CannotServe(const HttpOptions& options, const char* reason) {
                                     " (metrics.bind, metrics.port)"};
 }
 
-// Opens the listening socket, which libmicrohttpd then owns. Binding here gives an error reason, unlike the library.
+// Opens the listening socket, which libmicrohttpd then owns. The library could bind it too, but would not say why that
+// failed.
 Result<int> ListenForHttp(const HttpOptions& options) {
   sockaddr_storage address =
       ToSocketAddress(options.bind, options.port).value_or(sockaddr_storage{});
@@ -253,7 +254,7 @@ struct HttpEndpoint::Impl {
   CondVar resumer_needed;
   bool stopping KIWI_GUARDED_BY(mu) = false;
   std::vector<Client> clients KIWI_GUARDED_BY(mu);  // The oldest comes first.
-  // The arguments of AddClient, until libmicrohttpd reports the connection.
+  // The clients passed to AddClient, by descriptor, until OnConnection takes them.
   std::map<int, std::shared_ptr<const GatewayClient>> added KIWI_GUARDED_BY(mu);
   Credentials credentials KIWI_GUARDED_BY(mu);
   RateLimit tools KIWI_GUARDED_BY(mu);

@@ -33,7 +33,7 @@ struct TracingOptions {
 // Returns the error with which OtlpExporter::Start would refuse the options.
 Status CheckTracing(const TracingOptions& options);
 
-// Start and Stop belong to one thread. Any thread may call AddStats.
+// Start and Stop must be called from one thread. Any thread may call AddStats.
 class OtlpExporter {
  public:
   // The queue must outlive the exporter.

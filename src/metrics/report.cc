@@ -96,7 +96,8 @@ std::string Report::InfoText() const {
     if (!Wants(1u << i)) continue;
     if (!text.empty()) text += "\r\n";
     text.append("# ").append(kSectionTitles[i]).append("\r\n");
-    // Tools read all sections into one map, so Raft's "role" must not collide with Redis's.
+    // Prefix the Raft fields, because tools read all sections into one map, where Raft's "role" would collide with
+    // Redis's.
     const std::string_view prefix = i == BitOf(kInfoRaft) ? "raft_" : "";
     for (const auto& [name, value] : fields_[i]) {
       text.append(prefix).append(name).append(":").append(value.ToString()).append("\r\n");
@@ -256,7 +257,7 @@ Report Registry::Collect(Sections wanted, bool tls) const {
 
 void Registry::Reset() {
   auto baselines = std::make_shared<Baselines>();
-  // These two sections have no counters, and are costly to read.
+  // Skip the keyspace and history sections, which have no counters and are costly to read.
   Report report(kInfoSections & ~(kInfoKeyspace | kInfoHistory));
   report.new_baselines_ = baselines.get();
   add_stats_(report);

@@ -21,8 +21,8 @@ inline void Bump(std::atomic<uint64_t>& value, uint64_t n) {
   value.store(value.load(std::memory_order_relaxed) + n, std::memory_order_relaxed);
 }
 
-// The class is thread-safe. A thread caches one block of each type, so it takes a lock whenever it
-// switches between two instances of the same type.
+// Thread-safe. A thread caches only one block per Block type, so Local takes a lock whenever the thread alternates
+// between two ThreadBlocks of the same type.
 template <typename Block>
 class ThreadBlocks {
  public:
@@ -34,7 +34,8 @@ class ThreadBlocks {
 
   // Returns the calling thread's block, which is valid until the thread or this object ends.
   Block& Local() {
-    // Cached outside Lease, because each access to a thread_local with a destructor costs a function call.
+    // `held` duplicates the Lease's block pointer, because each access to a thread_local with a destructor, such as
+    // Lease, costs a function call.
     thread_local constinit Held held;
     if (held.id != id_) [[unlikely]]
       held = {id_, Lease::OfThread().Take(shared_)};

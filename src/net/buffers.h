@@ -26,9 +26,9 @@ namespace kiwi::net {
 // While the owner does not read its input, further bytes are stored in additional blocks, which the
 // owner then pulls one after the other. So even large inputs are copied only a few times.
 
-// A reference to a block of received bytes, which keeps views into the block valid. Small (a
-// pointer), and may be dropped on any thread. Do not keep one for long (for a blocked client, for
-// example), because it may hold a whole slab for a few bytes: copy those instead.
+// A reference to a block of received bytes, which keeps views into the block valid. It may be
+// dropped on any thread. Do not keep one for long, as for a blocked client, because a few bytes can
+// pin the loop's whole read block. Copy the bytes instead.
 class InputBlock {
  public:
   InputBlock() = default;
@@ -55,11 +55,11 @@ class InputBlock {
   explicit InputBlock(Rep* rep) : rep_(rep) {}
   static void Free(Rep* rep);
 
-  Rep* rep_ = nullptr;  // the bytes follow it
+  Rep* rep_ = nullptr;  // The block's bytes follow the Rep in memory.
 };
 
-// Maximum size of an incomplete request that is copied before the next read in the slab. Larger
-// ones get a block of their own.
+// The slab is the block into which all connections of a loop read. An incomplete request up to this size is copied
+// there before the next read. Larger ones get a block of their own.
 inline constexpr size_t kSlabCarryMax = 4096;
 
 // Used by one thread at a time (the connection's loop).
@@ -83,8 +83,8 @@ class InputBuffer {
   // it lives, whatever the connection reads or consumes. Empty if there is no data yet.
   InputBlock Take() const { return block_ ? block_.Share() : InputBlock(); }
 
-  // Makes room for at least n more bytes after data(), in a block of its own, and moves or grows
-  // the block if needed. Bytes to which somebody holds a reference are not moved.
+  // Makes room for at least n more bytes after data(), and returns its start. Sets *capacity to its size. May move
+  // data() to a new block, but never overwrites bytes that an InputBlock still references.
   char* Reserve(size_t n, size_t* capacity);
   void Commit(size_t n);
   size_t capacity() const;
@@ -93,13 +93,13 @@ class InputBuffer {
   // --- for the connection ---
   // Copies data() to slab[offset], and makes the rest of slab[offset, limit) the room for the next read.
   void MoveToSlab(const InputBlock& slab, size_t offset, size_t limit);
-  // Call after the owner has seen the bytes. Frees an empty block. Remaining bytes in a slab, and
-  // few bytes in a large block, move to a block of suitable size.
+  // Releases memory after the handler has seen the input. Frees the block if all bytes are consumed. Otherwise copies
+  // the rest to a block of fitting size, if it is in the loop's `slab` or in a much larger block.
   void Park(const InputBlock& slab);
   // Makes room after all received bytes, without changing data().
   void ReserveAhead();
   bool has_ahead() const { return !ahead_.empty(); }
-  // End of data() in the block; position and size of the free space after it.
+  // end_offset() is the end of data() in its block. tail() and room() describe the free space for the next read.
   size_t end_offset() const { return end_; }
   char* tail() const;
   size_t room() const;
@@ -145,7 +145,7 @@ class OutputArena {
  private:
   static constexpr size_t kBlockBytes = 128 << 10;
 
-  std::vector<std::unique_ptr<char[]>> blocks_;  // the first one is kept
+  std::vector<std::unique_ptr<char[]>> blocks_;  // Reset keeps the first block.
   char* next_ = nullptr;
   size_t left_ = 0;
 };
@@ -157,7 +157,7 @@ class OutputQueue {
   void Append(std::string_view bytes, OutputArena& arena);
   // Takes over the buffer of a large string and copies a small one.
   void Append(std::string&& bytes, OutputArena& arena);
-  // The bytes must live as long as the owner does. They are not copied, unless they are few.
+  // Appends bytes that `owner` keeps alive. They are not copied, unless they are few.
   void AppendShared(std::shared_ptr<const void> owner, std::string_view bytes, OutputArena& arena);
   // Writes as much as the socket accepts. After kBlocked the queue no longer uses the arena, until
   // everything is written. For kError, see errno. With `tls`, the bytes go through that session.
@@ -172,7 +172,7 @@ class OutputQueue {
   struct Piece {
     const char* data;
     size_t size;
-    std::string owned;  // holds the data, or is empty if the arena or an owner does
+    std::string owned;  // Holds the bytes, unless the arena or `owner` does.
     bool in_arena;
     std::shared_ptr<const void> owner;
   };
@@ -181,7 +181,7 @@ class OutputQueue {
   void Drop(size_t n);
 
   std::vector<Piece> pieces_;
-  size_t first_ = 0;  // earlier pieces are written
+  size_t first_ = 0;  // The first piece with unsent bytes.
   size_t size_ = 0;
   bool blocked_ = false;
 };

@@ -16,8 +16,8 @@
 namespace kiwi::net {
 namespace {
 
-// A large value always gets this much buffer. Beyond that, the buffer grows with the bytes
-// received, so a client cannot reserve 512 MB merely by announcing it.
+// A large value gets up to kFreeRoom bytes of buffer as soon as it is announced. Beyond that, the buffer grows with the
+// bytes received, so a client cannot reserve 512 MB merely by announcing it.
 constexpr size_t kFreeRoom = 1 << 20;
 constexpr size_t kRoomPerByteHeld = 7;
 // Limits one read, so that one connection does not hold up the others.
@@ -139,7 +139,7 @@ ssize_t Connection::Receive() {
   return n;
 }
 
-// Points input_ at the memory to read into: the loop's slab, or a private block for a large value.
+// Points input_ at the memory to read into: the loop's shared read block, or a private block for a large value.
 void Connection::PrepareRead() {
   if (read_hint_ == kReadAhead || input_.has_ahead()) return input_.ReserveAhead();
   const size_t held = input_.data().size();
@@ -196,7 +196,7 @@ void Connection::WriteShared(std::shared_ptr<const void> owner, std::string_view
 }
 
 void Connection::MarkDirty() {
-  if (dirty_ || backlogged_) return;  // a backlog is written when the socket is ready
+  if (dirty_ || backlogged_) return;  // OnEvent writes a backlog when the socket has room.
   dirty_ = true;
   loop_->dirty.push_back(this);
 }
@@ -275,8 +275,8 @@ void Connection::EndSuspension() {
   if (state_ != State::kOpen) return;  // A moving connection gets a new timer when it arrives.
   suspended_until_ns_ = 0;
   output_.Block();
-  backlogged_ =
-      true;  // The next event sends the output, and calls OnDrained even if there is none.
+  // Fake a backlog, so that the next event sends the output and calls OnDrained even if there is none.
+  backlogged_ = true;
   UpdateWatch(/*stop_reading=*/false);
 }
 
@@ -341,7 +341,7 @@ void Connection::FinishClose() {
   if (close_after_flush_) EndOutput(fd_);
   ::close(std::exchange(fd_, -1));
   if (handler_ != nullptr) handler_->OnClosed(*this, close_reason_);
-  // Decremented only now, so that OnClosed can still take a hold on the loop.
+  // Decrement only after OnClosed, so that the pool cannot remove the loop before the handler has called Loop::Hold.
   loop_->connection_count.fetch_sub(1, std::memory_order_release);
   if (move_target_ != nullptr) {  // closed before it could leave
     move_target_->connection_count.fetch_sub(1, std::memory_order_release);
@@ -354,7 +354,7 @@ void Connection::MoveTo(Loop& loop, std::function<void(Connection&)> done) {
   if (state_ != State::kOpen) return;  // OnClosed follows instead.
   state_ = State::kMoving;
   move_target_ = &loop.impl();
-  // Count it on the target now, so that the pool does not remove the target as empty.
+  // Count the connection on the target loop now, so that the pool does not remove that loop as empty.
   move_target_->connection_count.fetch_add(1, std::memory_order_relaxed);
   move_done_ = std::move(done);
   loop_->leaving.push_back(this);

@@ -37,9 +37,9 @@ class Connection final : private LoopTask {
     // New bytes are in connection.input(). Called once per read. Bytes that the handler does not
     // consume stay there, and the next read appends to them.
     virtual void OnInput(Connection& connection) = 0;
-    // All output was sent (unsent_bytes() fell to 0). Called after there was a backlog, or while
-    // reading is paused or reads ahead. This may happen after the iteration's hook, so a handler
-    // that creates work must wake the loop.
+    // All output was sent (unsent_bytes() fell to 0). Called only if the socket had been full, or
+    // while reading is paused or reads ahead. The loop's end-of-iteration hook may have run
+    // already, so a handler that creates work must wake the loop.
     virtual void OnDrained(Connection& connection) = 0;
     // The peer will send no more, but may still be reading (it closed its side, or the connection).
     // A handler with unfinished replies can write them and then call CloseAfterFlush().
@@ -79,7 +79,7 @@ class Connection final : private LoopTask {
   void WriteShared(std::shared_ptr<const void> owner, std::string_view bytes);
   // Bytes that the socket has not accepted yet.
   size_t unsent_bytes() const { return output_.size(); }
-  // Pausing and resuming within an iteration or two costs no system call.
+  // Pausing costs a system call only if input arrives before ResumeReading.
   void PauseReading() { paused_ = true; }
   void ResumeReading();
   bool reading() const { return !paused_ && !input_ended_ && !close_after_flush_ && !suspended(); }
@@ -148,11 +148,11 @@ class Connection final : private LoopTask {
   bool paused_ = false;
   bool input_ended_ = false;
   bool close_after_flush_ = false;
-  bool dirty_ = false;       // in Loop::Impl::dirty
+  bool dirty_ = false;       // The connection is in Loop::Impl::dirty.
   bool backlogged_ = false;  // The socket is full, and is polled for writability.
   Handler* handler_ = nullptr;
   Poller* poller_ = nullptr;
-  size_t index_ = 0;  // in the loop's list
+  size_t index_ = 0;  // The index in Loop::Impl::connections.
   InputBuffer input_;
   size_t read_hint_ = 0;
   OutputQueue output_;

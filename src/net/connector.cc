@@ -30,8 +30,8 @@ class Attempt {
     loop_.stop_hooks[this] = [this] { Fail(ConnectFailure::kAborted, "the loop stops"); };
     uv_timer_init(&loop_.uv, &timer_);
     timer_.data = this;
-    // Capturing `this` is safe. Before the posted task runs, only the loop's stop can end the attempt. A stopping loop
-    // refuses tasks before it closes the timer, so the task never sees a deleted attempt.
+    // Capturing `this` is safe, because only a stopping loop can end the attempt before the posted task runs. Such a
+    // loop refuses further tasks before it closes the timer, whose close callback deletes the attempt.
     resolver.Resolve(host, [this, loop = loop_.loop, port,
                             timeout_ms](const Result<HostAddresses>& found) {
       loop->PostFunction([this, found, port, timeout_ms] { OnResolved(found, port, timeout_ms); });

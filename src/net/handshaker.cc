@@ -142,7 +142,7 @@ void Handshaker::Finish(Attempt& attempt, const Status& status) {
   (accepted ? accepted_ : dialed_).erase(ended.place);
   if (ended.poller != nullptr) ended.poller->Close();
   if (!status.ok()) {
-    EndOutput(ended.request.fd);  // Lets the alert reach the peer before the close.
+    EndOutput(ended.request.fd);  // Lets the TLS alert reach the peer before the close.
     return Refuse(ended.request, ended.done, status);
   }
   if (accepted) accepted_count_.fetch_sub(1);

@@ -88,7 +88,7 @@ Status RemoveStaleSocketFile(const std::string& path, const sockaddr_un& address
 
 constexpr int kInheritedFdLimit = 1024;
 
-// Inherited sockets are those without close-on-exec, which this process sets on all of its own.
+// Returns the listening sockets inherited across exec(). They lack close-on-exec, which this process sets on its own.
 std::vector<int> InheritedListeners() {
   std::vector<int> found;
   for (int fd = STDERR_FILENO + 1; fd < kInheritedFdLimit; ++fd) {
@@ -144,7 +144,7 @@ Result<int> ListenTcp(const std::string& address, int port, int backlog) {
   }
   const int on = 1;
   setsockopt(socket.fd(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
-  // Accepted sockets inherit the option, which saves a system call for each.
+  // Accepted sockets inherit TCP_NODELAY, which saves a system call for each.
   setsockopt(socket.fd(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
   if (storage.ss_family == AF_INET6) {
     setsockopt(socket.fd(), IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof on);
@@ -354,7 +354,7 @@ void Listener::Impl::PauseFor(uint64_t ms) {
       ms, 0);
 }
 
-// Ends the pause's timer.
+// Cancels the retry timer that PauseFor has started.
 void Listener::Impl::Resume() {
   if (retry == nullptr) return;
   uv_close(reinterpret_cast<uv_handle_t*>(std::exchange(retry, nullptr)), [](uv_handle_t* handle) {
@@ -378,8 +378,8 @@ Status Listener::Start() {
   if (status.ok() && !impl_->loop->PostFunction([impl = impl_] { impl->BeginPolling(); }))
     status = Status(StatusCode::kAborted, "cannot listen: the loop has stopped");
   if (status.ok()) return status;
-  // The loop has never seen this listener, so Close must not wait for it. The caller may hold a
-  // lock that the loop needs.
+  // Clean up here, so that Close does not wait for the loop, which has never seen this listener. Waiting could
+  // deadlock, because the caller may hold a lock that the loop needs.
   impl_->addresses.clear();
   impl_->EndPolling();
   return status;

@@ -15,17 +15,17 @@ namespace kiwi::net {
 //
 // Listening sockets are non-blocking, close-on-exec, and owned by the caller.
 
-// address: numeric IPv4 or IPv6, "*" (all IPv4 addresses) or "::*" (all IPv6 addresses). Port 0:
-// any free port. kNotFound if this machine does not have the address.
+// Listens on a numeric IPv4 or IPv6 address, "*" (all IPv4 addresses) or "::*" (all IPv6 addresses). Port 0 picks a
+// free port. Returns kNotFound if this machine does not have the address.
 Result<int> ListenTcp(const std::string& address, int port, int backlog);
-// Passes a TCP listener across exec(), if a low descriptor is free. ListenTcp in the new image
-// takes it over, with the connections in its backlog.
+// Keeps a TCP listener open across exec(), if a descriptor below 1024 is free. ListenTcp in the new process image takes
+// it over, with the connections in its backlog.
 void KeepAcrossExec(int fd);
 // Closes the inherited listeners that ListenTcp has not taken over.
 void CloseInheritedListeners();
 
-// Replaces the socket file of a server that no longer runs. Refuses a file on which another server
-// listens, and files that are not sockets. permissions 0: determined by the umask.
+// Listens on a unix socket, replacing the file of a server that no longer runs. Fails if another server listens on the
+// file, or if it is not a socket. With `permissions` 0, the umask applies.
 Result<int> ListenUnix(const std::string& path, unsigned permissions, int backlog);
 
 // --- the listener ---
@@ -55,8 +55,7 @@ class Listener {
   // socket file of a server that no longer runs; a file on which another server listens is an
   // error. Call it once, before the loop starts or while it runs.
   Status Start();
-  // Any thread. No connection is accepted after it returns. Removes the unix socket file.
-  // Idempotent.
+  // Stops accepting connections and removes the unix socket file. Any thread may call this, also repeatedly.
   void Close();
   // Passes the TCP sockets across exec(). Call it before Close.
   void KeepAcrossExec() const;

@@ -140,7 +140,7 @@ void Loop::Impl::EndIteration() {
 bool Loop::Impl::DecideToBlock(bool work_left) {
   if (work_left || !dirty.empty() || !leaving.empty() || !after_output.empty()) return false;
   sleeping.store(true, std::memory_order_seq_cst);
-  // A later Post sees `sleeping`, and an earlier one is seen by this check.
+  // Check again after setting `sleeping`: a concurrent Post or Wake either sees that flag or is seen here.
   if (!tasks.empty() || wake_requested.load(std::memory_order_seq_cst)) {
     sleeping.store(false, std::memory_order_relaxed);
     return false;
@@ -255,7 +255,8 @@ Loop::Loop(const LoopOptions& options) : impl_(std::make_unique<Impl>(this, opti
   AddTimer(kLingerCheckMs, [impl = impl_.get()] { impl->CloseLingerers(); });
 }
 
-// The descriptors stay open after Stop: another thread may be about to wake the loop, and libuv aborts if that write fails.
+// Closes libuv's descriptors here and not in Stop, because another thread may still be about to wake a stopped loop,
+// and libuv aborts if that write fails.
 Loop::~Loop() {
   Stop();
   if (impl_->unusable.ok())
@@ -293,7 +294,7 @@ void Loop::Stop() {
 bool Loop::running() const { return impl_->running; }
 
 bool Loop::Post(LoopTask* task) {
-  const LoopHold hold(*this);  // Or the pool could remove the loop before this call ends.
+  const LoopHold hold(*this);  // The pool must not remove the loop during this call.
   if (!impl_->tasks.Push(task)) return false;
   impl_->WakeFromOutside();
   return true;

@@ -58,7 +58,7 @@ struct LoopStats {
 
 class Loop {
  public:
-  // If no descriptors are available, Start returns the error.
+  // The constructor does not fail. If no descriptors are available, Start returns the error.
   explicit Loop(const LoopOptions& options);
   ~Loop();  // Calls Stop.
   Loop(const Loop&) = delete;
@@ -86,13 +86,13 @@ class Loop {
   bool InLoopThread() const;
   bool running() const;             // between Start and the end of Stop
   size_t connection_count() const;  // includes connections that are moving here
-  // Smoothed time an iteration spends outside poll, microseconds.
+  // Returns a moving average of the time that an iteration spends outside poll.
   int64_t iteration_us() const;
-  // Duration of the current iteration; 0: the loop is polling.
+  // Returns how long the current iteration has been running, or 0 while the loop polls.
   int64_t busy_us() const;
   int64_t woke_ns() const;  // monotonic start of the current iteration; 0: the loop is polling
-  // While a hold exists, a pool does not remove the loop, even without connections: unfinished work
-  // of a closed connection will still return to it.
+  // Hold keeps a LoopPool from removing this loop until Release, even if it has no connections. Use it while unfinished
+  // work of a closed connection will still return to the loop.
   void Hold();
   void Release();
   size_t holds() const;
@@ -118,8 +118,8 @@ class Loop {
   std::unique_ptr<Impl> impl_;
 };
 
-// Keeps a pool from removing the loop. A thread needs one to use a loop after releasing whatever
-// kept it alive, such as a connection's batch.
+// Keeps a LoopPool from removing the loop until the end of the scope. For example, a thread needs one to wake a
+// connection's loop after it has handed on the connection's batch.
 class LoopHold {
  public:
   explicit LoopHold(Loop& loop) : loop_(loop) { loop_.Hold(); }

@@ -123,7 +123,8 @@ class Poller {
   // `events` is a combination of UV_READABLE and UV_WRITABLE, or 0.
   void Watch(int events);
   int watched() const { return watched_; }
-  // No event follows. The descriptor may then be closed or moved to another loop.
+  // Stops polling and frees the poller later. No event follows, so the descriptor may be closed or
+  // moved to another loop.
   void Close();
 
  private:
@@ -185,12 +186,12 @@ struct Loop::Impl {
   std::atomic<size_t> holds{0};
 
   // --- the loop's thread ---
-  alignas(64) InputBlock slab;  // block for reads; never empty
+  alignas(64) InputBlock slab;  // The read block of all connections. Never null.
   size_t slab_used = 0;
   OutputArena arena;
   std::vector<Connection*> connections;
-  std::vector<Connection*> dirty;    // have output that no flush has seen
-  std::vector<Connection*> leaving;  // close or move at the end of the iteration
+  std::vector<Connection*> dirty;    // Connections with output to flush.
+  std::vector<Connection*> leaving;  // Connections to close or move after this iteration.
   std::vector<std::function<void()>> after_output;
   size_t lingering = 0;  // number of connections that close after writing their backlog
   struct Timer {

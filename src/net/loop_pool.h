@@ -52,16 +52,15 @@ class LoopPool {
   // Passes a connected, non-blocking descriptor to the loop with the fewest connections.
   // adopt(loop, fd) runs there and owns the descriptor (AdoptDescriptor).
   void Place(int fd, std::function<void(Loop&, int fd)> adopt);
-  // Call on the thread of the connection's loop. Moves the connection if its loop is being removed,
-  // or has at least two connections more than another one. See Handler::OnMoveWanted; `done` as in
-  // Connection::MoveTo. Returns false if the connection stays.
+  // Moves the connection to the least loaded loop if its own is being removed, or has at least two connections more.
+  // Returns false if the connection stays. Call this on the connection's loop. `done` is passed to Connection::MoveTo.
   bool MoveAway(Connection& connection, std::function<void(Connection&)> done);
 
   Loop& first();
   // Wakes one loop, a different one with each call.
   void WakeOne();
-  int size() const;   // wanted
-  int alive() const;  // running now
+  int size() const;   // The wanted number of loops.
+  int alive() const;  // Includes loops that are being emptied.
   size_t connection_count() const;
   void ForEachLoop(const std::function<void(Loop&)>& fn) const;
   LoopPoolStats stats() const;

@@ -61,7 +61,7 @@ ParseStatus RequestParser::Next(std::string_view input, const ParserLimits& limi
       if (args->size() == before) continue;
       *consumed = skipped;
     } else if (status == ParseStatus::kNeedMore && skipped > 0) {
-      // Restart on the next call, so that the caller may drop the skipped bytes or keep them.
+      // Forget the partial request, because its offsets depend on whether the caller drops the skipped bytes.
       if (bytes_wanted_ > 0) bytes_wanted_ += skipped;
       Reset();
       *consumed = skipped;
@@ -165,7 +165,7 @@ ParseStatus RequestParser::ParseOne(std::string_view input, const ParserLimits& 
 RequestParser::LengthStatus RequestParser::ReadLengthSlow(std::string_view input, size_t at,
                                                           char type, const ParserLimits& limits,
                                                           int64_t* value, size_t* next) {
-  // The limit includes the CR, but not the LF.
+  // max_inline_bytes counts the text of the line, so look at one more byte for its CR.
   const size_t limit = limits.max_inline_bytes + 1;
   const std::string_view line = input.substr(at, limit);
   const size_t from = scanned_ > at ? scanned_ - at : 0;
@@ -199,7 +199,7 @@ ParseStatus RequestParser::ParseInline(std::string_view input, const ParserLimit
   }
   size_t length = newline;
   if (length > 0 && line[length - 1] == '\r') --length;
-  // Next() requires a writable buffer.
+  // The const_cast is safe, because the caller of Next() must pass a writable buffer.
   if (!SplitArgsInPlace(const_cast<char*>(line.data()), length, args)) {
     return Fail("unbalanced quotes in request");
   }

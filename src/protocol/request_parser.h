@@ -68,7 +68,7 @@ class RequestParser {
   // State of a partial request. Unused if a request arrives whole.
   std::vector<Span> spans_;    // arguments complete so far, relative to the request's first byte
   size_t position_ = 0;        // end of the parsed part
-  size_t scanned_ = 0;         // the line at position_ has no end before this offset
+  size_t scanned_ = 0;         // The current line has been searched for its end up to here.
   int64_t args_missing_ = -1;  // -1: the request's header is not parsed yet
   int64_t bulk_length_ = -1;   // -1: the next argument's header is not parsed yet
   size_t bytes_wanted_ = 0;

@@ -17,7 +17,7 @@
 namespace kiwi::runtime {
 
 // One level of the priority channel: a bounded queue, and the tasks that wait for room in it
-// (docs/decisions/053-one-order-per-priority.md).
+// (docs/decisions/053-one-order-per-priority.md). The queue has one FIFO per Affinity, called a lane.
 //
 // Thread-safe. Producers take a short lock, which gives their tasks a total order. Consumers take
 // no lock unless tasks are waiting for room.
@@ -31,14 +31,14 @@ class TaskQueue {
 
   struct Popped {
     Task* task = nullptr;
-    // Worker-only tasks that were moved to their own lane. The caller must wake workers for them.
+    // The number of tasks from TryPushBehindFast that this pop has released to the workers. The caller must wake them.
     int moved = 0;
   };
 
   // Queues the task and returns true, unless the queue is full or other tasks wait for room.
   bool TryPush(Task* task, Affinity affinity) { return TryEnqueue({task, affinity}, affinity); }
-  // Queues a worker-only task in the fast (kAny) lane, behind the fast tasks. Returns false if that lane is empty or
-  // the level is full. The pop that reaches the task moves it to the worker-only lane.
+  // Queues a worker-only task in the FIFO of the fast (kAny) tasks, so that it cannot overtake them. The TryPop that
+  // reaches it moves it to the workers' FIFO. Returns false if no fast task is queued or the level is full.
   bool TryPushBehindFast(Task* task) {
     return depth(Affinity::kAny) > 0 && TryEnqueue({task, Affinity::kWorkerOnly}, Affinity::kAny);
   }
@@ -77,8 +77,8 @@ class TaskQueue {
     }
     return popped;
   }
-  // Moves waiting tasks into the queue while it has room, the oldest first. `popped` and
-  // `has_waiting_` are seq_cst, so a consumer sees a new waiting task, or its producer sees the room.
+  // Moves waiting tasks into the queue while it has room, the oldest first. No task is left waiting beside free room:
+  // `popped` and `has_waiting_` are seq_cst, so either a consumer sees the new task or its producer sees the room.
   Admitted Admit() {
     Admitted admitted;
     if (!has_waiting_.load(std::memory_order_seq_cst)) [[likely]]
@@ -91,7 +91,7 @@ class TaskQueue {
     }
     return admitted;
   }
-  // The caller must then call Admit.
+  // Sets the maximum number of queued tasks. The caller must then call Admit, in case there is more room now.
   void SetCapacity(size_t tasks) {
     WriterLock lock(mu_);
     capacity_ = tasks;
@@ -120,8 +120,8 @@ class TaskQueue {
     Task* task = nullptr;
     Affinity affinity = Affinity::kAny;
   };
-  // ConcurrentQueue is FIFO only per producer, so all threads share one producer token. The
-  // counters of producers and consumers are on separate cache lines.
+  // The FIFO of one Affinity. ConcurrentQueue keeps the order only per producer, so all threads share one producer
+  // token. The counters of producers and consumers are on separate cache lines.
   struct Lane {
     alignas(64) std::atomic<uint64_t> pushed{0};
     alignas(64) std::atomic<uint64_t> popped{0};
@@ -163,7 +163,7 @@ class TaskQueue {
   std::atomic<uint64_t> refused_{0};
   alignas(64) mutable SharedMutex mu_;  // Unlike Mutex, spins before it sleeps.
   size_t capacity_ KIWI_GUARDED_BY(mu_) = SIZE_MAX;
-  uint64_t moved_ KIWI_GUARDED_BY(mu_) = 0;  // tasks counted in both lanes
+  uint64_t moved_ KIWI_GUARDED_BY(mu_) = 0;  // Tasks that MoveToOwnLane has counted twice.
   Waiters waiting_ KIWI_GUARDED_BY(mu_);
 };
 
@@ -177,9 +177,8 @@ class SleepGate {
   // first publish its work with a seq_cst operation.
   void Wake(int n);
 
-  // Sleeps until it is woken, but at most timeout_ms. Calls `has_work` after the thread has counted itself in
-  // waiting_. So either this thread sees a task that was pushed before, or the producer that pushes the task
-  // sees the sleeping thread.
+  // Sleeps until Wake is called, but at most timeout_ms. Calls `has_work` after incrementing waiting_, so no task is
+  // missed: either `has_work` sees it, or its producer sees this thread waiting and wakes it.
   template <typename HasWork>
   void Sleep(int timeout_ms, HasWork has_work) {
     waiting_.fetch_add(1, std::memory_order_seq_cst);
@@ -194,18 +193,18 @@ class SleepGate {
  private:
   void WaitForTicket(int timeout_ms);
 
-  std::atomic<int> waiting_{0};       // announced: asleep, or about to be
+  std::atomic<int> waiting_{0};       // Threads that sleep or are about to.
   std::atomic<bool> pending_{false};  // a wake-up while nobody was asleep
 
   Mutex mu_;
   CondVar ticket_granted_;
   int asleep_ KIWI_GUARDED_BY(mu_) = 0;   // inside WaitForTicket
-  int tickets_ KIWI_GUARDED_BY(mu_) = 0;  // granted and not taken yet; at most asleep_
+  int tickets_ KIWI_GUARDED_BY(mu_) = 0;  // Wake-ups not consumed yet; at most asleep_.
 };
 
 inline void SleepGate::Wake(int n) {
-  // The caller's earlier change, and Sleep's announcement and last check, are all seq_cst
-  // operations. So at least one side sees the other (Dekker).
+  // The caller's push, this load, and Sleep's increment and has_work() are all seq_cst. So either this thread sees the
+  // sleeper, or the sleeper sees the work (as in Dekker's algorithm).
   if (waiting_.load(std::memory_order_seq_cst) == 0) {
     pending_.exchange(true, std::memory_order_seq_cst);
     // A thread that has entered Sleep meanwhile may have missed pending_. If there is one, continue below and wake

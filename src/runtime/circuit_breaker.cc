@@ -99,7 +99,8 @@ void CircuitBreaker::Tick(int64_t now_ms) {
   Evaluate();
 }
 
-// Goes from Low upward, so that if two levels fail at once, the lower one records its own cause.
+// Opens the levels that have too many failures. Starts with Low, so that if two levels fail at once, the lower one
+// records kFailures as its cause and not kLevelAbove.
 void CircuitBreaker::Evaluate() {
   for (size_t l = kPriorityCount; --l >= kHighest;) {
     const Level& level = levels_[l];

@@ -32,7 +32,7 @@ enum class BreakerState : uint8_t { kClosed, kOpen, kHalfOpen };
 std::string_view BreakerStateName(BreakerState state);
 
 enum class FailureKind : uint8_t {
-  kStorage,  // the log did not accept it
+  kStorage,  // The log could not store the write.
   kTimeout,  // no reply in time
   kQueue,    // not executed in time
 };
@@ -87,10 +87,10 @@ class CircuitBreaker {
 
   explicit CircuitBreaker(const BreakerOptions& options) : options_(options) {}
 
-  // Pass `may_probe` only if the caller will learn the request's result and report it to EndProbe.
+  // Decides whether a request may run. Pass `may_probe` only if the caller will report its result to EndProbe.
   Admission Admit(Priority level, bool may_probe, int64_t now_ms);
   void Record(Priority level, const BreakerCounts& counts, int64_t now_ms);
-  // Probes from an earlier half-open period are ignored.
+  // Reports the result of a probe that Admit has let through. Probes from an earlier half-open period are ignored.
   void EndProbe(Priority level, uint64_t probe, ProbeResult result, int64_t now_ms);
   // Opens levels and makes them half-open when the time has come. Call it a few times per second.
   void Tick(int64_t now_ms);
@@ -139,7 +139,7 @@ class CircuitBreaker {
   BreakerOptions options_;
   int64_t now_ms_ = 0;
   uint64_t next_probe_ = 1;
-  std::array<Level, kPriorityCount> levels_;  // Critical is only counted
+  std::array<Level, kPriorityCount> levels_;  // Critical has counts, but never opens.
   std::deque<BreakerTransition> transitions_;
   uint64_t transition_count_ = 0;
 };

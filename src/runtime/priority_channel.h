@@ -31,7 +31,7 @@ class Task {
   virtual void OnWaitEnds() {}
 };
 
-// Names a task that waits for room in its level.
+// Identifies a task that waits for room in its level, for PriorityChannel::Withdraw.
 using WaitTicket = uint64_t;
 inline constexpr WaitTicket kDidNotWait = 0;
 
@@ -74,13 +74,13 @@ class PriorityChannel {
   // Takes a waiting task back. Returns false if it has entered its level, and so runs or has run.
   bool Withdraw(WaitTicket ticket, Priority priority);
 
-  // Returns the next task, or null. Net loops get only kAny tasks. Null may also mean
-  // that a push is not finished yet: afterwards, the pushing thread wakes a worker (kWorkerOnly) or
-  // takes the task itself (a net loop).
+  // Both return the next task, or null. TryPopInline is for net loops, and returns only kAny tasks.
+  // A task whose push is not finished may be missed. The pushing thread then wakes a worker for it
+  // or, if it is a net loop, pops it itself.
   Task* TryPopForWorker();
   Task* TryPopInline();
-  // For a worker that is running a task of this level: returns the next task of a higher level
-  // (with weights: only of Critical), or null.
+  // Returns the next task of a priority above `level`, or null, for a worker that interrupts a long task. With weighted
+  // scheduling, it returns only Critical tasks.
   Task* TryPopAbove(Priority level);
 
   // For the reserve worker. Returns only kWorkerOnly tasks of Critical and, with strict scheduling,

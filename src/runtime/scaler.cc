@@ -9,7 +9,7 @@ namespace kiwi::runtime {
 
 namespace {
 
-// A load that fell by this fraction also counts as a gain: the same work is done with less waiting.
+// A growth also succeeds if it lowers the load by this fraction, because the same work is then done with less waiting.
 constexpr double kLoadRelief = 0.25;
 constexpr int kMaxPatience = 16;
 
@@ -133,8 +133,7 @@ int PoolScaler::Change(const PoolInput& in, int to, ResizeCause cause) {
 
 namespace {
 
-// The rate is measured over a whole second, so that one event in a short interval does not inflate
-// it.
+// The rate of backpressure events is measured over a second, so that one event in a short interval does not inflate it.
 constexpr int64_t kEventWindowMs = 1000;
 
 // Weight of the latest observation in the average delay.

@@ -28,8 +28,8 @@ struct PoolScalerOptions {
   // time.
   int64_t grow_sustain_ms = 50;
   int64_t shrink_sustain_ms = 2000;  // time of low load before it shrinks, and between two shrinks
-  int64_t evaluate_after_ms =
-      300;                       // time until a growth is evaluated; no other growth happens before
+  // Time from a growth until its effect is evaluated. The pool does not grow again meanwhile.
+  int64_t evaluate_after_ms = 300;
   double min_gain = 0.03;        // relative gain in throughput that a growth must bring
   int64_t cooldown_ms = 10'000;  // after a failed growth; doubles up to cooldown_max_ms
   int64_t cooldown_max_ms = 160'000;
@@ -41,7 +41,7 @@ struct PoolInput {
   int64_t now_ms = 0;
   int threads = 0;  // current number
   Pressure pressure = Pressure::kBetween;
-  double load = 0;             // load as a number for comparisons; 1 is the high threshold
+  double load = 0;             // Relative load; 1 is the threshold for growing.
   uint64_t commands_done = 0;  // total
   bool may_grow = true;        // false: backpressure, or the other pool must grow first
   bool may_shrink = false;     // the load is low enough for fewer threads
@@ -58,8 +58,8 @@ struct ResizeRecord {
   ResizeCause cause = ResizeCause::kBounds;
   double throughput_before = 0;  // commands per second
   double throughput_after = -1;  // -1: not evaluated (yet, or because of another change)
-  // For a growth, the time since the last observation at which growing was not needed or not
-  // allowed. An upper bound of the reaction time.
+  // For a growth, an upper bound of the scaler's reaction time: the time since the last observation at which growing
+  // was not needed or not allowed.
   int64_t reaction_ms = 0;
 };
 
@@ -99,8 +99,8 @@ class PoolScaler {
   int MaybeShrink(const PoolInput& in);
   void Track(const PoolInput& in);
   double ThroughputSinceMark(const PoolInput& in) const;
-  int64_t ReversalWindowMs()
-      const;  // a growth within this time after a shrink counts as its reversal
+  // Returns the time after a shrink within which a growth counts as undoing that shrink.
+  int64_t ReversalWindowMs() const;
 
   PoolScalerOptions options_;
   int64_t high_since_ms_ = -1;  // -1: not high
@@ -167,7 +167,7 @@ struct Observation {
 struct ScalerDecision {
   int network_threads = 0;
   int storage_threads = 0;
-  bool backpressure_pause = false;  // reason why the network pool does not grow
+  bool backpressure_pause = false;  // Backpressure keeps the network pool from growing.
   bool storage_first = false;
 };
 

@@ -151,7 +151,7 @@ bool WorkerPool::Impl::AddSubstitute() {
   return true;
 }
 
-// The surplus thread exits after its task or its next check for work, unless another wait needs it by then.
+// Only lowers the count. A surplus thread notices that in ShouldLeave, after its task or its next check for work.
 void WorkerPool::Impl::DropSubstitute() {
   MutexLock lock(mu);
   --substitutes;

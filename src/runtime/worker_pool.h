@@ -27,8 +27,8 @@ struct WorkerPoolStats {
 // Thread-safe.
 class WorkerPool {
  public:
-  // Marks a scope in which the calling thread waits for another machine. If that thread is a worker, its pool
-  // has one more thread meanwhile. Scopes may nest.
+  // Marks a scope in which the calling thread waits for another machine. If that thread is a worker, its pool runs one
+  // more thread meanwhile, as a substitute. Scopes may nest.
   class LongWait {
    public:
     static constexpr int kSubstitutesMax = 64;  // per pool
@@ -63,7 +63,7 @@ class WorkerPool {
   // worker. Idempotent.
   void Stop();
 
-  int size() const;   // wanted threads, without the reserve worker
+  int size() const;   // The wanted number of threads, without the reserve worker.
   int alive() const;  // running now
   int busy() const;   // running a task
   uint64_t tasks_run() const;

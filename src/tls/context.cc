@@ -63,7 +63,7 @@ Expiry AuthorityExpiry(SSL_CTX* context) {
   return first;
 }
 
-// Without this callback, OpenSSL would ask for a password on the terminal.
+// Password callback for OpenSSL: copies the configured password. Without it, OpenSSL would prompt on the terminal.
 int CopyPassword(char* out, int size, int /*writing*/, void* password) {
   const auto* const text = static_cast<const std::string*>(password);
   if (text == nullptr || text->size() > static_cast<size_t>(size)) return -1;
@@ -175,7 +175,8 @@ Result<SharedSslContext> NewContext(const ContextOptions& options, const KeyPair
   SSL_CTX* const context = shared.get();
   if (context == nullptr) return Unusable("OpenSSL");
   SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
-  // An idle connection keeps no buffers. The chain is built once, not for each handshake.
+  // RELEASE_BUFFERS frees the buffers of idle connections. NO_AUTO_CHAIN avoids building the certificate chain in
+  // each handshake; CompleteChain builds it once.
   SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
   KIWI_RETURN_IF_ERROR(UseProtocols(context, options.protocols));
   if (!options.ciphers.empty() && SSL_CTX_set_cipher_list(context, options.ciphers.c_str()) != 1) {

@@ -26,8 +26,8 @@ struct ContextOptions {
   std::string ca_cert_file = {};
   std::string ca_cert_dir = {};
   bool verify_server = true;  // For tests only: false lets anyone pose as the server.
-  // If set, loading fails unless a node with the same authorities would accept our certificate for
-  // this host.
+  // This node's host name or address. If set, loading fails unless another node with the same CA certificates would
+  // accept our certificate for this host.
   std::string node_host = {};
 
   // Empty strings select the defaults of OpenSSL.
@@ -43,7 +43,7 @@ struct ContextOptions {
 
 struct Expiry {
   std::string certificate;  // "server", "client" or "ca"
-  // The certificate in the file that expires first. The serial is hexadecimal.
+  // Expiry time and hexadecimal serial of the certificate that expires first in the file.
   int64_t unix_s = INT64_MAX;
   std::string serial = {};
 };

@@ -16,16 +16,16 @@ namespace kiwi::tls {
 namespace {
 
 constexpr size_t kRecordBytes = SSL3_RT_MAX_PLAIN_LENGTH;
-// One system call sends about this much, which also limits what a blocked session keeps.
+// Write encrypts about this much per send call, which also limits what a session buffers when the socket is full.
 constexpr size_t kBatchBytes = 4 * kRecordBytes;
-// A small Read takes about this much from the socket at most, so that a flood of empty records
-// cannot occupy the thread.
+// One Read takes at most about this much from the socket, unless its buffer is larger, so that a flood of empty
+// records cannot occupy the thread.
 constexpr size_t kReceiveBytesMax = 4 * kRecordBytes;
 // OpenSSL answers some messages, such as key updates, while it reads. The answers are sent with the next Write, and
 // no output limit counts them. So the session fails once about this many bytes of answers are unsent.
 constexpr size_t kAnswerBytesMax = 4096;
 
-// Sessions borrow this buffer while they write, so that idle ones need none.
+// A per-thread buffer that sessions borrow as unsent_ while they write, so that idle sessions need none.
 thread_local std::string spare_buffer;
 
 ssize_t FailWith(int error) {
@@ -38,7 +38,8 @@ int VerifyMode(ClientAuth auth) {
   return SSL_VERIFY_PEER | (auth == ClientAuth::kRequired ? SSL_VERIFY_FAIL_IF_NO_PEER_CERT : 0);
 }
 
-// Ends the input at the first renegotiation request. OpenSSL would only refuse it, and one record can hold thousands.
+// Info callback that treats the first renegotiation request as the end of the input. OpenSSL would refuse each
+// request and go on, and one record can hold thousands of them.
 void EndAtRenegotiation(const SSL* ssl, int event, int alert) {
   if (event != SSL_CB_WRITE_ALERT || (alert & 0xff) != SSL_AD_NO_RENEGOTIATION) return;
   SSL_set_shutdown(const_cast<SSL*>(ssl), SSL_get_shutdown(ssl) | SSL_RECEIVED_SHUTDOWN);
@@ -118,7 +119,7 @@ Result<Progress> Session::Handshake() {
   if (!error_.empty()) return Status(code, "TLS handshake failed: " + error_);
   if (!sent) return Progress::kWantWrite;
   if (SSL_is_init_finished(ssl_) == 0) return Progress::kWantRead;
-  // From now on, one recv brings a record's header, its body and the following records.
+  // Enable read-ahead after the handshake, so that one recv can fetch several whole records.
   SSL_set_read_ahead(ssl_, 1);
   established_ = true;
   return Progress::kDone;
@@ -136,9 +137,10 @@ int Session::OnRead(BIO* bio, char* out, int size) {
 
 int Session::Receive(char* out, size_t size) {
   if (receive_budget_ == 0) return -1;
-  // During a handshake, the peer waits for this side's messages before it sends more.
+  // During a handshake, send our pending messages first, because the peer waits for them before it sends more.
   if (!established_ && !SendUnsent(0)) return -1;
-  // Check for piled-up answers. A blocked Write's own records take less than twice its plain bytes (unreported_).
+  // Fail if OpenSSL's answers to control messages pile up in unsent_ (see kAnswerBytesMax). Records of a blocked
+  // Write do not count: they take less than 2 * unreported_ bytes.
   if (unsent_.size() > 2 * unreported_ + kAnswerBytesMax) {
     error_ = "the peer sends too many control messages";
     return -1;
@@ -158,7 +160,7 @@ int Session::Receive(char* out, size_t size) {
 }
 
 void Session::NoteFailure() {
-  // SSL_want_read would not do here, because it is also true after some fatal errors.
+  // Ask the BIO whether more input is needed. SSL_want_read is also true after some fatal errors.
   BIO* const bio = SSL_get_rbio(ssl_);
   const bool needs_input = BIO_should_retry(bio) != 0;
   BIO_clear_retry_flags(bio);
@@ -173,7 +175,7 @@ void Session::NoteFailure() {
   } else if (error_.empty()) {
     error_ = TakeError();
   }
-  // The shutdown keeps the socket readable, so a polling caller reads again and sees the error.
+  // Shutting down the read side keeps the socket readable, so a polling caller reads again and sees the error.
   ::shutdown(fd_, SHUT_RD);
 }
 
@@ -277,8 +279,8 @@ bool Session::EncryptBatch(std::span<const iovec> pieces, size_t offset) {
   return Encrypt({record, gathered});
 }
 
-// Bytes count as written only once the socket has their records. So the caller's queue is empty
-// exactly when nothing is left to send.
+// Reports bytes as written only once the socket has accepted their TLS records. So the caller's output queue is
+// empty exactly when the session has nothing left to send.
 ssize_t Session::Write(std::span<const iovec> pieces, int flags) {
   if (!error_.empty()) return FailWith(EPROTO);
   receive_budget_ = 0;

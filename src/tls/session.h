@@ -33,7 +33,7 @@ enum class NameField : uint8_t { kNone, kCommonName, kUri };
 
 enum class Progress : uint8_t { kDone, kWantRead, kWantWrite };
 
-// A session holds at most this many received bytes.
+// Upper bound on the received bytes that a Session buffers internally.
 inline constexpr size_t kBufferedBytesMax = 20 << 10;
 
 // One thread at a time may use a session. It does not own its socket, and never raises SIGPIPE.
@@ -53,13 +53,13 @@ class Session {
   // certificate. The methods below need a finished handshake.
   Result<Progress> Handshake();
 
-  // Works like recv, whose `flags` may be MSG_DONTWAIT. Returns 0 at the end of the input, after which
-  // Write still works. For errno EPROTO, error() has the reason. A readable socket may yield EAGAIN.
-  // If the call fills `out`, the session may hold further bytes, which poll does not report.
+  // Works like recv; `flags` may be MSG_DONTWAIT. Returns 0 at the end of the input, after which Write still works.
+  // If errno is EPROTO, error() has the reason. May fail with EAGAIN even if the socket was readable. If the call
+  // fills `out`, the session may hold further bytes, which poll does not report.
   ssize_t Read(char* out, size_t size, int flags = 0);
   // Reads buffered bytes without touching the socket.
   size_t ReadBuffered(char* out, size_t size);
-  // Returns true if the session holds bytes that Read returns at once. Ask it before polling.
+  // Returns true if Read would return bytes without touching the socket. Check this before polling the socket.
   bool HasBuffered();
 
   // Works like sendmsg; `flags` may be MSG_DONTWAIT. Small pieces share a record. After a short
@@ -85,10 +85,11 @@ class Session {
   static int OnRead(bio_st* bio, char* out, int size);
   static int OnWrite(bio_st* bio, const char* bytes, int size);
 
-  // Reads the socket if the current call's budget allows it. Returns -1 if there are no bytes.
+  // Reads from the socket unless receive_budget_ is used up. Returns the number of bytes, or -1 if there are none.
   int Receive(char* out, size_t size);
   size_t Decrypt(char* out, size_t size);
-  // Records why a call of OpenSSL returned no bytes.
+  // Call after an OpenSSL read or handshake step has failed. Sets error_ or input_ended_, unless it only needs more
+  // input.
   void NoteFailure();
   // Appends records to `unsent_`. Returns false after an error.
   bool Encrypt(std::string_view bytes);
@@ -109,8 +110,9 @@ class Session {
   int receive_errno_ = 0;
   bool socket_has_more_ = false;  // The last recv filled its buffer.
 
-  std::string unsent_;     // encrypted, but not yet accepted by the socket
-  size_t unreported_ = 0;  // plain bytes that Write has encrypted but not yet reported
+  std::string unsent_;  // encrypted, but not yet accepted by the socket
+  // Plaintext bytes that Write has encrypted, but has not yet counted in a return value.
+  size_t unreported_ = 0;
 };
 
 }  // namespace kiwi::tls
