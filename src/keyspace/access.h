@@ -56,8 +56,8 @@ class Access {
     return Access(now_s, frequency);
   }
 
-  // Returns the state after one more use, for the lrfu policies. They store a count of up to seven uses instead
-  // of the frequency. After the first use, at most one use per second counts.
+  // Returns the state after one more use. The lrfu eviction policies store a count of up to seven uses in the bits
+  // of the LFU counter. After the first use, at most one use per second is counted.
   Access Used(uint32_t now_s) const {
     const bool counts = uses() == 0 || (uses() < kUsesMax && IdleSeconds(now_s) != 0);
     return Access(now_s, static_cast<uint8_t>(kNewFrequency + uses() + (counts ? 1 : 0)));

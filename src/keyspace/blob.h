@@ -30,8 +30,8 @@ class Blob final : public PiecedBody {
     memo_.store(kNoMemo, std::memory_order_relaxed);
     return data_;
   }
-  // Caches what `compute` derives from the bytes, until they change. Used only for the count of a
-  // HyperLogLog. Requires the stripe, at least shared.
+  // Returns compute(bytes()), and caches the result until the bytes change. Used only for the cardinality of a
+  // HyperLogLog. Requires the blob's stripe lock, at least shared.
   std::optional<int64_t> Memoize(
       FunctionRef<std::optional<int64_t>(std::string_view)> compute) const;
 

@@ -15,7 +15,7 @@ namespace kiwi::keyspace {
 class FieldExpiries;
 class Keyspace;
 
-// Returns the block of memory, or a copy of it after freeing the original.
+// Defragmentation callback. Returns `block` if it can stay; otherwise copies it, frees it and returns the copy.
 using MoveBlock = FunctionRef<void*(void* block, size_t size)>;
 
 // A point-in-time image of a value.
@@ -46,7 +46,7 @@ class Body {
   virtual size_t memory_bytes() const = 0;
   // Returns the number of elements, or of bytes for a Blob. The result is equal on all nodes.
   virtual size_t size() const = 0;
-  // Returns about how many allocations the body has. A body with many is freed in the background.
+  // Returns the approximate number of allocations, which decides whether the body is freed in the background.
   virtual size_t allocation_count() const = 0;
   virtual Body* Clone(int home) const = 0;
   // Returns null unless the value is a hash in which a field has a time to live.
@@ -55,8 +55,9 @@ class Body {
   // or 0 at the end. Requires the stripe, exclusively, and a body that is not shared.
   virtual size_t Defrag(size_t /*first*/, MoveBlock /*move*/) { return 0; }
 
-  // Looking up an element takes several dependent cache misses. Each step of Prefetch loads what the next step
-  // reads, and the last step loads the element. `element_hash` uses the keyspace's seed.
+  // Looking up an element takes several dependent cache misses, so call Prefetch once for each step in [0,
+  // kPrefetchSteps). Each step loads the memory that the next one reads, and the last loads the element.
+  // `element_hash` is seeded with the keyspace's seed.
   static constexpr int kPrefetchSteps = 3;
   virtual void Prefetch(uint64_t /*element_hash*/, int /*step*/) const {}
 
@@ -116,7 +117,8 @@ class PiecedBody : public Body {
  private:
   friend class BodyCursor;
   void NotifyCursors(size_t piece);
-  BodyCursor* cursors_ = nullptr;  // Changing it requires the stripe (shared) and Impl::cursors_mu.
+  // Linked list of open cursors. Changing it requires the body's stripe lock (shared) and Impl::cursors_mu.
+  BodyCursor* cursors_ = nullptr;
 };
 
 }  // namespace kiwi::keyspace

@@ -35,8 +35,8 @@ class BodyCursor {
   void PieceChanging(size_t piece);
 
  protected:
-  // Visits up to `count` pieces under the lock. `kept` is the piece's saved image, or null if it is
-  // unchanged. Returns false if no pieces are left.
+  // Visits up to `count` more pieces while holding the body's stripe. `kept` is the image that was saved before the
+  // piece changed, or null if the piece is unchanged. Returns false if no piece was left to visit.
   bool Pass(size_t count, FunctionRef<void(size_t piece, std::unique_ptr<PieceImage> kept)> visit);
   const PiecedBody& body() const { return body_; }
 

@@ -23,21 +23,21 @@ struct KeyEvent {
   std::string_view name;
 };
 
-// The command that is changing keys. Lives for the call of its handler.
+// Describes the command that is changing keys. Lives as long as the call of the command's handler.
 struct Cause {
   std::string_view command;                       // "client|getname" form, lower case
   uint64_t client_id = 0;                         // 0 unless the client is connected to this node
   std::span<const std::string_view> args = {};    // including the command's name
-  mutable std::array<KeyEvent, 2> reported = {};  // for the next change (commands::ReportEvents)
+  mutable std::array<KeyEvent, 2> reported = {};  // keyspace events of the next change
   mutable ChangeListener* at_end = nullptr;       // its OnCommandDone is called after the handler
-  mutable uint64_t last_key = 0;                  // hash of the key that it changed last
+  mutable uint64_t last_key = 0;                  // hash of the last key that the command changed
   // Non-null while Keyspace::FollowCommands is on. A handler whose result does not follow from its arguments
   // adds deterministic commands with the same effect here.
   std::vector<std::vector<std::string>>* effects = nullptr;
   mutable std::vector<std::string_view> fields = {};  // See commands::ReportFields.
 };
 
-// The views are valid during the call only.
+// Describes one changed key. Its views and pointers are valid only during ChangeListener::OnKeyChanged.
 struct KeyChange {
   int db = 0;
   std::string_view key;
@@ -50,10 +50,11 @@ struct KeyChange {
 // Describes expired fields that a command has removed from a live hash, before its own changes.
 struct ExpiredFields {
   size_t count = 0;
-  bool followed = false;  // `names` is filled (see Edit::followed).
+  bool followed = false;  // Whether `names` is filled (see Edit::followed).
   std::vector<std::string> names;
-  bool overwritten = false;  // The command has given them new values.
-  bool with_key = false;     // The key went with its last live field. `names` is empty.
+  bool overwritten = false;  // The command has given these fields new values.
+  // The command also removed the last live field, and with it the key. `names` is then empty.
+  bool with_key = false;
 };
 
 // Notified of changes by the applier, which holds the command's stripes exclusively. Must be quick
@@ -66,7 +67,7 @@ class ChangeListener {
   virtual void OnKeyExpired(int /*db*/, std::string_view /*key*/) {}
   // A hash was removed because all its fields had expired. This does not count as a change of the key.
   virtual void OnHashExpired(int db, std::string_view key) { OnKeyExpired(db, key); }
-  // OnKeyChanged follows this call.
+  // A command removed expired fields from a hash that is still live. OnKeyChanged follows for the same key.
   virtual void OnFieldsExpired(int /*db*/, std::string_view /*key*/,
                                const ExpiredFields& /*fields*/) {}
   // Called after the handler if Cause::at_end is this listener. The command's stripes in `db` are still held.
@@ -77,16 +78,16 @@ class ChangeListener {
   virtual void OnContentsReplaced() {}
   // Any key of the database may have changed: it was flushed, swapped, or loaded from a snapshot.
   virtual void OnDatabaseChanged(int db) = 0;
-  // The current entry publishes a message. Every node delivers it to its own clients, after the
-  // messages that `barrier` covers (PubsubView::Barrier).
+  // The entry being applied publishes a Pub/Sub message. Each node delivers it to its own subscribers, but only
+  // after the earlier messages that `barrier` stands for (see PubsubView::Barrier).
   virtual void OnPublished(bool /*sharded*/, std::string_view /*channel*/,
                            std::string_view /*message*/, uint64_t /*barrier*/) {}
   // All changes of a log entry or snapshot have been reported. No stripe is held.
   virtual void OnEntryApplied() {}
 };
 
-// Scope of one handler call by the applier or a script. Makes the command the cause of its changes,
-// and notifies the listener at the end.
+// Wraps one call of a command handler by the applier or a script. Changes made through db() carry `cause`. The
+// destructor calls OnCommandDone on Cause::at_end, if that is set.
 class CommandCall {
  public:
   // `access` comes from the log entry, or from the read command that runs the script.
@@ -112,16 +113,16 @@ class SlotWatch {
   class Listener {
    public:
     virtual ~Listener() = default;
-    // Called before and after a write's handler. db.access().cause names the write and collects its
-    // effects. The calls for a script enclose those for its writes. `complete` is false if the
-    // write may have exceeded its budget.
+    // Called before and after the handler of a write. db.access().cause names the command and collects its effects.
+    // A script gets one pair of calls around the pairs for its own writes. `complete` is false if the write may
+    // have been cut short by its budget (commands/core/budget.h).
     virtual void BeginWrite(const Db& db) = 0;
     virtual void EndWrite(const Db& db, bool complete) = 0;
     // The key was changed, or removed because it had expired.
     virtual void OnKeyChanged(uint16_t slot, std::string_view key) = 0;
-    // OnKeyChanged follows this call.
+    // A command removed expired fields from the hash. OnKeyChanged follows for the same key.
     virtual void OnFieldsExpired(std::string_view key, const ExpiredFields& fields) = 0;
-    // Any key may have changed.
+    // The database was flushed or replaced by a snapshot, so any key may have changed.
     virtual void OnKeysReplaced() = 0;
   };
 
@@ -134,7 +135,7 @@ class SlotWatch {
   std::atomic<Listener*> listener_{nullptr};
 };
 
-// Returns true if a Db::Scan that has returned `cursor` has passed the key's place.
+// Returns true if a Db::Scan that has returned `cursor` is already past the position of `key` in scan order.
 bool ScanHasPassed(const Keyspace& keyspace, uint64_t cursor, std::string_view key);
 
 }  // namespace kiwi::keyspace

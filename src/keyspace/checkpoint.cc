@@ -39,7 +39,7 @@ class CheckpointWriter final : public ObjectSaver {
   CheckpointWriter(Keyspace* keyspace, storage::Files* files, const CheckpointOptions& options);
   ~CheckpointWriter() override;
 
-  // All stripes held exclusively.
+  // Freezes the state for the next Run. The caller holds all stripes exclusively.
   void Begin(uint64_t applied_index, std::string host);
   Status Run(const CheckpointPace& pace);
   // Makes a running Run end soon with kAborted. Thread-safe.
@@ -82,17 +82,18 @@ class CheckpointWriter final : public ObjectSaver {
   Status Write();
   std::string EncodeCells() const;
   Status WriteStripe(uint32_t database, int stripe);
-  // Returns once at most queue_bytes_max are waiting. The caller holds a stripe.
+  // Waits until the queue of old values holds at most queue_bytes_max. The caller holds a stripe.
   void ShrinkQueue() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   // Writes pages_ and values_, and clears them.
   Status WriteWalked() KIWI_EXCLUDES(write_mu_);
-  // Writes the oldest portion of the queue, if there is one. Large values are left to the writer's thread.
+  // Writes the oldest element of portions_, if there is one. Never writes large_, which only the thread in Run
+  // does.
   Status WritePortion() KIWI_REQUIRES(write_mu_) KIWI_EXCLUDES(waiting_mu_);
   Status WriteLargeValues() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   Status Append(BlockKind kind, std::string_view contents, bool continues = false)
       KIWI_REQUIRES(write_mu_);
   Status CheckCancelled() const;
-  // Pauses the walk as `pace_` asks, and meanwhile writes the full portions of the queue.
+  // Pauses for as long as `pace_` asks. Meanwhile, writes each element of portions_ that has filled up.
   Status KeepPace() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   void Forget();
 
@@ -114,7 +115,7 @@ class CheckpointWriter final : public ObjectSaver {
   StoredMeta meta_;
   Records::Frozen records_;
   ScriptStore::State scripts_;
-  std::vector<std::vector<uint64_t>> cells_;  // per stripe; empty if all zero
+  std::vector<std::vector<uint64_t>> cells_;  // ModifiedCells per stripe; empty if all zero
 
   // Only the thread in Run uses these.
   CheckpointPace pace_;
@@ -123,7 +124,7 @@ class CheckpointWriter final : public ObjectSaver {
   std::vector<const Object*> unsaved_;  // scratch for SaveLeaf
   ValueEncoder walk_encoder_;
 
-  Mutex write_mu_;  // before waiting_mu_
+  Mutex write_mu_;  // lock order: before waiting_mu_
   std::unique_ptr<BlockWriter> out_ KIWI_GUARDED_BY(write_mu_);
   Status status_ KIWI_GUARDED_BY(write_mu_);  // the first error
 
@@ -137,7 +138,7 @@ class CheckpointWriter final : public ObjectSaver {
 
 namespace {
 
-// The applier may wait for the stripe, so the writer releases it at the first of these limits.
+// The applier may be waiting for the stripe that the writer holds, so the writer unlocks it at either limit.
 constexpr int kLeavesPerHold = 32;
 constexpr size_t kBytesPerHold = 32 << 10;
 constexpr size_t kSavedAtOnceBytes = 16 << 10;  // Larger values are captured as images.
@@ -158,7 +159,7 @@ CheckpointWriter::~CheckpointWriter() {
 void CheckpointWriter::Detach() {
   detached_ = true;
   impl_.checkpoint.saver = nullptr;
-  active_ = false;  // Its data are freed by the destructor, when no stripe is held.
+  active_ = false;  // The destructor frees the frozen state later, when no stripe is held.
 }
 
 void CheckpointWriter::Begin(uint64_t applied_index, std::string host) {
@@ -235,7 +236,7 @@ void CheckpointWriter::ShrinkQueue() {
     }
     const bool written = out_ != nullptr && WritePortion().ok();
     write_mu_.Unlock();
-    if (!written) return;  // The run has not begun, or it will report the error.
+    if (!written) return;  // Run has not opened the file yet, or it will report the write error.
   }
 }
 
@@ -251,7 +252,7 @@ void CheckpointWriter::ValueEncoder::Append(uint32_t database, const Object& obj
   head_.clear();
   PutVarint(&head_, database);
   AppendObjectHead(object, &head_);
-  PutVarint(&head_, value.size());  // The size lets a reader pass over a value that it cannot load.
+  PutVarint(&head_, value.size());  // lets a reader skip a value that it cannot load
   if (!object.has_body()) head_.append(kValueInside);
   PutLengthPrefixed(out, head_);
   out->append(value);
@@ -294,8 +295,8 @@ Status CheckpointWriter::Run(const CheckpointPace& pace) {
   pace_ = pace;
   const Status status = Write();
   active_.store(false, std::memory_order_release);
-  // After a failure, the applier may still be saving an object. Wait for it, or the next checkpoint would contain
-  // that old value.
+  // After a failure, the applier may still be inside SaveObject. Lock each stripe once to wait for it. Otherwise
+  // the old value could stay in the queue and end up in the next checkpoint.
   for (int stripe = 0; stripe < kStripeCount && !status.ok(); ++stripe) {
     const StripeLock lock(keyspace_, StripeSet::Of(stripe), LockMode::kShared);
   }
@@ -304,7 +305,7 @@ Status CheckpointWriter::Run(const CheckpointPace& pace) {
     out_.reset();
   }
   Forget();
-  // Free the space at once, in case the disk is full.
+  // Remove the unfinished file at once, because a full disk may have caused the failure.
   if (!status.ok()) static_cast<void>(files_.Remove(kUnfinishedName));
   return status;
 }
@@ -334,7 +335,7 @@ Status CheckpointWriter::Write() {
       KIWI_RETURN_IF_ERROR(WriteStripe(database, stripe));
     }
   }
-  // No object is unsaved any more, so the queue cannot grow again.
+  // Every object has now been saved, so the applier adds nothing more to the queue.
   KIWI_RETURN_IF_ERROR(WriteWalked());
   MutexLock lock(write_mu_);
   while (waiting_bytes_.load(std::memory_order_relaxed) > 0) KIWI_RETURN_IF_ERROR(WritePortion());
@@ -472,7 +473,6 @@ Status CheckpointWriter::WriteLargeValues() {
   }
 }
 
-// Pauses as `pace_` asks, to leave the disk and the processor to others.
 Status CheckpointWriter::KeepPace() {
   for (;;) {
     KIWI_RETURN_IF_ERROR(CheckCancelled());
@@ -511,13 +511,14 @@ void CheckpointWriter::Forget() {
 
 namespace {
 
-// The caller holds all stripes exclusively. A database that a long read still uses is freed when
-// that read ends.
+// Replaces every database with an empty one. The caller holds all stripes exclusively. A database that a KeyCursor
+// still reads is freed when that cursor ends.
 void FreeAllKeys(Keyspace::Impl& keyspace) {
   for (std::shared_ptr<Database>& database : keyspace.databases) {
     database = std::make_shared<Database>(keyspace.next_database_id++);
   }
-  // The allocator would keep the pages in the old threads' arenas, but the loaders need them now.
+  // Return the freed pages to the kernel. The allocator would keep them in the arenas of other threads, where the
+  // loader threads cannot reuse them.
   ReleaseFreeMemory();
 }
 
@@ -540,7 +541,7 @@ struct Checkpointer::Impl {
   CondVar ended;
   storage::Files* files KIWI_GUARDED_BY(mu);
   std::shared_ptr<CheckpointWriter> writer KIWI_GUARDED_BY(mu);
-  // Equals writer.get(), so that the applier can read it without `mu`. Only TakeOver changes it.
+  // A copy of writer.get() that the applier can read without `mu`. Only TakeOver changes it.
   const CheckpointWriter* serving;
   Phase phase KIWI_GUARDED_BY(mu) = Phase::kIdle;
   uint64_t begun_index KIWI_GUARDED_BY(mu) = 0;

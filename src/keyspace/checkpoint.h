@@ -17,12 +17,13 @@ namespace kiwi::keyspace {
 
 struct CheckpointMeta {
   uint64_t applied_index = 0;
-  std::string host;  // opaque to the keyspace: the host's term, membership and the like
+  std::string host;  // opaque to the keyspace: Raft term, membership and the like
 };
 
 struct CheckpointOptions {
   size_t written_together_bytes = 256 << 10;  // approximate size of one write
-  // Limit for old values that the applier has queued for the checkpoint. Above it, the applier writes them itself.
+  // Limit for the queue of old values, which the applier saves for the checkpoint before it changes them. Above the
+  // limit, the applier writes the queue to the file itself.
   size_t queue_bytes_max = 64 << 20;
 };
 
@@ -55,8 +56,9 @@ class Checkpointer {
   // Makes the current Run, and all later ones, end soon with kAborted. Thread-safe.
   void Cancel();
 
-  // Returns true if the queue exceeds a quarter of queue_bytes_max. A thread that must not block
-  // should then leave writes to another one. Cheap. Must not run concurrently with TakeOver.
+  // Returns true if the queue of old values exceeds a quarter of queue_bytes_max, so that applying a write may soon
+  // wait for the disk. A thread that must not block should then let another thread apply. Cheap. Must not run
+  // concurrently with TakeOver.
   bool FallsBehind() const;
 
   // Replaces this keyspace's contents with those of `next`'s keyspace, and switches to `next`'s files.

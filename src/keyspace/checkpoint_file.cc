@@ -52,7 +52,7 @@ Status DecodeMeta(std::string_view in, StoredMeta* meta) {
   if (!GetFixed(&in, &meta->id) || !Get(&in, &settings) || !Get(&in, meta) || !in.empty()) {
     return malformed;
   }
-  // A setting that is newer than the checkpoint keeps its default.
+  // A setting that was introduced after the checkpoint was written is missing here, and keeps its default.
   for (const auto& [name, value] : settings) {
     const Setting* const setting = FindSetting(name);
     if (setting == nullptr) {
@@ -156,11 +156,11 @@ Status TakePage(std::string_view* in, FunctionRef<Status(const PageHead&)> begin
 
 namespace {
 
-// Far above any real block. Bounds the memory that a damaged header can claim.
+// Far above the size of any real block. Limits the memory that a damaged header can make a reader allocate.
 constexpr uint32_t kContentsBytesMax = 64 << 20;
 // Smaller blocks are not worth compressing.
 constexpr size_t kCompressedBytesMin = 512;
-// After a block that does not compress, this many blocks of its kind are stored without an attempt.
+// After a block fails to compress, the next blocks of its kind, this many, are stored without trying.
 constexpr int kSkipIncompressible = 7;
 
 std::string EncodeHeader(const BlockHeader& header) {
@@ -198,7 +198,7 @@ Status DecodeHeader(std::string_view in, BlockHeader* header) {
   return {StatusCode::kCorruption, "not a checkpoint block"};
 }
 
-// `stored` is the bytes after the header.
+// Verifies a block's checksum and decompresses it. `stored` holds the bytes after the header.
 Status DecodeContents(uint64_t id, const BlockHeader& header, std::string_view stored,
                       std::string* contents) {
   if (ChecksumOf(id, header, stored) != header.checksum) {
@@ -218,7 +218,7 @@ Status DecodeContents(uint64_t id, const BlockHeader& header, std::string_view s
           "block " + std::to_string(header.number) + " cannot be decompressed"};
 }
 
-// The file's id is known only after this first block is decoded, so its checksum is computed with id 0.
+// Decodes the first block. Its checksum is computed with id 0, because the file's real id is inside this block.
 Status DecodeMetaBlock(const BlockHeader& header, std::string_view stored, StoredMeta* meta) {
   if (header.kind != BlockKind::kMeta || header.number != 0) {
     return {StatusCode::kCorruption, "not a checkpoint"};
@@ -330,7 +330,8 @@ Result<std::string> CheckpointFile::Read(uint64_t position, size_t bytes_max) co
 
 Result<std::vector<CheckpointFile::Run>> CheckpointFile::Runs() const {
   std::vector<Run> runs;
-  size_t large = 0;  // 1 + index of the open large value's run; other blocks may interleave
+  // 1 + index in `runs` of the latest large value or upload. Other blocks may lie between its blocks.
+  size_t large = 0;
   bool ended = false;
   uint32_t number = 0;
   for (uint64_t at = 0; at < bytes(); ++number) {

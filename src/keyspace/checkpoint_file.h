@@ -41,7 +41,7 @@ struct StoredMeta {
   ChecksumSample checksum = {};
   bool has_expiring_fields = false;  // A field of some hash has a time to live.
 
-  // EncodeMeta writes the id and the settings before these.
+  // Lists the fields for base/fields.h. EncodeMeta writes the id and the settings separately, before them.
   static auto Fields(auto& m) {
     return std::tie(m.applied_index, m.options.hash_seed, m.options.settled, m.databases, m.host,
                     m.checksum, m.has_expiring_fields);
@@ -49,7 +49,7 @@ struct StoredMeta {
 };
 
 std::string EncodeMeta(const StoredMeta& meta);
-// Returns kCorruption, or kSerialization if a newer release wrote it.
+// Returns kCorruption if `in` is malformed, and kSerialization if its format version or a setting is unknown.
 Status DecodeMeta(std::string_view in, StoredMeta* meta);
 
 // --- pages ---
@@ -66,7 +66,8 @@ void AppendObjectHead(const Object& object, std::string* out);
 // Returns false if the head is malformed or has an unknown type.
 bool TakeObjectHead(std::string_view* in, ObjectHead* head);
 
-// Marks an inline value that is stored outside a page. It follows the object's head and the value's size.
+// Follows the object's head and the value's size in a kValues block if the value is stored inside its Object, and
+// not in a Body.
 inline constexpr std::string_view kValueInside = "\x01";
 
 struct PageHead {
@@ -78,8 +79,9 @@ struct PageHead {
 };
 // Appends a page of the objects that have inline values. Appends nothing if there are none.
 void AppendPage(PageHead head, std::span<const Object* const> objects, std::string* out);
-// Consumes one page, and passes views into the input to `visit`. An object with a malformed value
-// goes to `malformed_value` instead. Returns kCorruption, or the first error of a callback.
+// Consumes one page. Calls `begin` with its head, then `visit` for each object, with views into the input. An
+// object with a malformed value goes to `malformed_value` instead. Returns kCorruption, or the first error of a
+// callback.
 Status TakePage(std::string_view* in, FunctionRef<Status(const PageHead&)> begin,
                 FunctionRef<Status(const ObjectHead&, std::string_view value)> visit,
                 FunctionRef<Status(const ObjectHead&)> malformed_value);
@@ -138,7 +140,7 @@ class BlockWriter {
   uint32_t number_ = 0;
   uint64_t bytes_ = 0;
   std::string compressed_;
-  std::map<BlockKind, int> blocks_to_skip_;  // blocks to store without trying to compress
+  std::map<BlockKind, int> blocks_to_skip_;  // how many more are stored uncompressed
 };
 
 // Reads a complete checkpoint, even after a newer one has replaced it. Thread-safe.
@@ -180,7 +182,7 @@ class CheckpointFile {
   StoredMeta meta_;
 };
 
-// Receives a checkpoint from elsewhere, block by block. Not thread-safe.
+// Stores a checkpoint that arrives block by block, such as a snapshot from the leader. Not thread-safe.
 class CheckpointCopy {
  public:
   explicit CheckpointCopy(storage::Files* files) : files_(*files) {}

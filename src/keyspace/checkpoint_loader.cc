@@ -19,7 +19,7 @@ Status Corrupt(std::string why) {
   return {StatusCode::kCorruption, "checkpoint: " + std::move(why)};
 }
 
-// Runs count tasks on up to `threads` threads; the first error wins.
+// Runs task(0) to task(count - 1) on up to `threads` threads. Stops at the first error and returns it.
 Status InParallel(int threads, size_t count, FunctionRef<Status(size_t)> task) {
   std::atomic<size_t> next{0};
   std::atomic<bool> failed{false};
@@ -93,7 +93,7 @@ void CheckpointLoader::Adopt() {
   impl_.StoreHashSeed(meta.options.hash_seed);
   impl_.StoreSettings(meta.options);
   impl_.checksum.Load(meta.checksum);
-  EmptyDatabases();  // The old stripes hash with the old seed.
+  EmptyDatabases();  // Existing DbStripes would still hash with the old seed.
   for (size_t i = 0; i < meta.databases.size(); ++i) {
     impl_.floors[i] = {.flushed = meta.databases[i].flushed_floor,
                        .swapped = meta.databases[i].swapped_floor};

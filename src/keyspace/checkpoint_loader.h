@@ -44,7 +44,7 @@ class CheckpointLoader {
  private:
   void Adopt();
   void EmptyDatabases();
-  // Loads a run of blocks that holds no keys: cells, scripts, an upload or records.
+  // Loads a run of blocks that holds no keys: the ModifiedCells of WATCH, scripts, an upload or records.
   Status LoadOther(const CheckpointFile::Run& run);
   Status LoadCells(const CheckpointFile::Run& run);
   Status LoadScripts(const CheckpointFile::Run& run);
@@ -52,14 +52,15 @@ class CheckpointLoader {
   Status LoadPage(std::string_view* in);
   Status LoadUpload(const CheckpointFile::Run& run);
   Status LoadValues(const CheckpointFile::Run& run);
-  // Calls `load` for one value after the other.
+  // Calls `load` repeatedly until the run's bytes are used up. Each call consumes one value.
   Status ReadValues(const CheckpointFile::Run& run, FunctionRef<Status(ValueSource&)> load) const;
   Status LoadValue(ValueSource& in);
-  // Load an object with an inline value (LoadInside) or a body (LoadBeside). Return null if it is malformed.
+  // These load an object with an inline value (LoadInside) or a Body (LoadBeside). They return null if the value is
+  // malformed.
   static Object* LoadInside(const ObjectHead& head, uint64_t size, ValueSource& in);
   Object* LoadBeside(ObjectHead head, std::optional<uint64_t> size, ValueSource& in) const;
-  // Returns null if the value is malformed. `size` is absent if the value ends its run. With
-  // DropUnloadable, `in` is always advanced past the value.
+  // Returns null if the value is malformed. `size` is nullopt if the value extends to the end of its run of blocks.
+  // After DropUnloadable, `in` is advanced past a malformed value too.
   Body* LoadBody(const ObjectHead& head, std::optional<uint64_t> size, ValueSource& in) const;
   Status OnUnloadable(uint64_t database, const ObjectHead& head);
   // Adds the number of keys in each database to `*keys`.

@@ -31,7 +31,7 @@ void DbStripe::UpdateMarks(Leaf& leaf) {
   if (leaf.marked_for() == checkpoint.number) return;
   if (checkpoint.saver == nullptr) return leaf.MarkAllSaved(checkpoint.number);
   if (leaf.count() <= Leaf::kMarksMax) return leaf.MarkAllUnsaved(checkpoint.number);
-  // Only colliding hashes make a leaf this large.
+  // The leaf has more objects than "unsaved" marks, so save them all now. Only colliding hashes cause this.
   for (size_t i = 0; i < leaf.count(); ++i) checkpoint.saver->SaveObject(db_, *leaf.at(i));
   leaf.MarkAllSaved(checkpoint.number);
 }
@@ -243,7 +243,8 @@ void DbStripe::CollectDue(int64_t now_ms, size_t limit, const SlotMask& without,
 void DbStripe::Sample(size_t count, bool expiring, const SlotMask& without, Random& random,
                       FunctionRef<void(const Object&)> visit) const {
   const auto keys = [&](size_t slot) { return without[slot] ? 0 : KeysIn(slot, expiring); };
-  // A hash tag can put most keys into one slot, so a slot is drawn by its number of keys.
+  // Draw the first slot with a probability proportional to its keys, because a hash tag can put most keys into one
+  // slot.
   uint64_t rank = random.Below(Count(expiring, without));
   size_t begin = 0;
   while (rank >= keys(begin)) rank -= keys(begin++);

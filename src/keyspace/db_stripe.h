@@ -29,7 +29,7 @@ class ObjectSaver {
   virtual void SaveObject(uint32_t database_id, const Object& object) = 0;
 };
 
-// Changed with all stripes held exclusively.
+// Connects all DbStripes to the running checkpoint. Changed only with all stripes held exclusively.
 struct CheckpointHook {
   uint32_t number = 1;           // number of the latest checkpoint since the start
   ObjectSaver* saver = nullptr;  // for the latest checkpoint, which may have ended
@@ -37,11 +37,11 @@ struct CheckpointHook {
 
 class DbStripe {
  public:
-  // State that this stripe of all databases shares. Outlives them.
+  // State shared by the DbStripes that have the same stripe index, one per database. Its pointers outlive them.
   struct Shared {
     const CheckpointHook* checkpoint;
     uint64_t hash_seed;
-    std::atomic<int64_t>* bytes;  // of the stripe over all databases
+    std::atomic<int64_t>* bytes;  // memory of this stripe, summed over all databases
   };
 
   DbStripe(const Shared& shared, uint32_t db);
@@ -71,7 +71,7 @@ class DbStripe {
   // Installs a leaf from a checkpoint. Returns false if it overlaps another.
   bool Install(uint16_t slot, uint64_t first_hash, Leaf* leaf);
 
-  // Moves this stripe and its byte count to another keyspace with the same seed.
+  // Attaches this DbStripe to another keyspace, which must have the same seed. The caller transfers the byte count.
   void MoveTo(const Shared& shared);
 
   // --- reads ---
@@ -83,7 +83,8 @@ class DbStripe {
   int64_t bytes() const { return bytes_; }
   int64_t bytes(uint16_t slot) const { return slot_bytes_[slot % kSlotsPerStripe]; }
   uint64_t expiring(uint16_t slot) const { return slot_expiring_[slot % kSlotsPerStripe]; }
-  // Counts all keys, or with `expiring` those with a time to live. `without` always names slots to skip.
+  // Counts all keys, or with `expiring` those with a time to live. Here and below, the slots in `without` are
+  // skipped.
   uint64_t Count(bool expiring, const SlotMask& without) const;
   // These visit objects in order of hash and then key, starting at the hash `from`. They stop, and
   // return false, when `visit` returns false.
@@ -95,7 +96,7 @@ class DbStripe {
   // Appends up to `limit` objects that have expired, or have a field that has.
   void CollectDue(int64_t now_ms, size_t limit, const SlotMask& without,
                   std::vector<const Object*>* out) const;
-  // Implements Keyspace::SampleKeys. At least one key must qualify.
+  // Implements Keyspace::SampleKeys for this database. Requires Count(expiring, without) > 0.
   void Sample(size_t count, bool expiring, const SlotMask& without, Random& random,
               FunctionRef<void(const Object&)> visit) const;
 
@@ -117,7 +118,7 @@ class DbStripe {
   __int128 expiry_sum_ = 0;
   int64_t bytes_ = 0;
   std::array<int64_t, kSlotsPerStripe> slot_bytes_{};  // with this object's size, sums to bytes_
-  // Like Leaf::min_due, per slot. Null if no key expires.
+  // For each slot, a lower bound on its expiry times, as in Leaf::min_due. Null until a key or field gets one.
   std::unique_ptr<std::atomic<uint32_t>[]> slot_due_;
   std::array<SlotTable, kSlotsPerStripe> tables_;
 };

@@ -15,12 +15,13 @@ class Leaf;
 class DefragCursor {
  public:
   // Passes a few hundred allocations of objects and values to `move`, or none if their stripe is locked. Returns
-  // false when the walk is complete; the next call starts over. No entry may be applied during the call, because
-  // the applier prefetches without locks.
+  // false once all databases have been visited; the next call starts over. No log entry may be applied during the
+  // call, because the applier prefetches objects without taking locks.
   bool Step(Keyspace& keyspace, MoveBlock move);
 
  private:
-  // Subtracts each visited allocation from *left. Returns false if *left runs out before the leaf's end.
+  // Passes the leaf's allocations to `move`, and decrements *left for each. Returns false if *left reaches 0 before
+  // the end of the leaf.
   bool WalkLeaf(Leaf& leaf, MoveBlock move, int64_t* left);
 
   int db_ = 0;

@@ -24,7 +24,7 @@ namespace kiwi::keyspace {
 // One object per read. Not thread-safe.
 class DueKeys {
  public:
-  // Limits of what is noted for one read. The first key is always noted.
+  // Limits on the keys that one read records. The first key is recorded whatever its size.
   static constexpr size_t kMaxKeys = 64;
   static constexpr size_t kMaxBytes = 64 << 10;
 
@@ -43,7 +43,8 @@ class DueKeys {
     if (now_ms_ < 0) now_ms_ = running_->WallMs();
     return now_ms_;
   }
-  // Call for each object that may expire. `entry_ms` is the time of the last entry.
+  // Records the object if it has expired by now. Call it for each object that a read visits and that may expire.
+  // `entry_ms` is the time of the last log entry.
   void Met(int db, const Object& object, int64_t entry_ms) {
     const int64_t ends_at_ms = object.ends_at_ms();
     if (ends_at_ms != kNoExpiry) Met(db, object.key(), ends_at_ms, entry_ms);

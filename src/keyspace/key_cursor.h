@@ -45,10 +45,10 @@ class KeyList {
 };
 
 struct KeyCursorLimits {
-  // Limits for one hold of a stripe. Leaves of up to 32 keys are always visited whole.
+  // Limits on the work per acquisition of a stripe lock. A leaf (up to 32 keys) is always visited whole.
   size_t keys_per_hold = 4096;
   size_t bytes_per_hold = 1 << 20;
-  // Limits for all notes together. Beyond them, Next returns kOverflow.
+  // Limits on the keys that the cursor remembers as created or removed. Beyond them, Next returns kOverflow.
   size_t noted_keys = 1 << 18;
   size_t noted_bytes = 32 << 20;
 };
@@ -100,7 +100,7 @@ class KeyCursor {
   std::shared_ptr<Database> database_;
   int stripe_ = 0;  // the next to be visited
   std::array<Part, kStripeCount> parts_;
-  // Totals over all parts. Applier only.
+  // Totals of Part::notes over all stripes. Only the applier accesses them.
   size_t noted_keys_ = 0;
   size_t noted_bytes_ = 0;
   std::atomic<bool> overflowed_{false};

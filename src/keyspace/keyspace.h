@@ -82,7 +82,7 @@ struct AccessContext {
   uint64_t log_index = 0;        // entry being applied; 0 for reads
   const Cause* cause = nullptr;  // for change listeners
   uint32_t access_s = 0;         // reads only: LRU time, if later than now_ms
-  DueKeys* due = nullptr;        // reads only: collects expiring objects
+  DueKeys* due = nullptr;        // reads only: collects keys that are due to expire
   bool notes_access = true;      // whether a lookup counts as an access
   std::vector<MissedKey>* missed = nullptr;  // reads only: collects the misses of Find
   LookupCounts* lookups = nullptr;           // reads only: counts hits and misses of Find
@@ -113,7 +113,7 @@ class StripeLock {
   StripeLock(const StripeLock&) = delete;
   StripeLock& operator=(const StripeLock&) = delete;
 
-  // False if MayBlock::kNo met a contended stripe. No stripe is held then.
+  // Returns false if the constructor, with MayBlock::kNo, found a stripe busy. No stripe is held then.
   bool held() const { return held_; }
 
  private:
@@ -134,7 +134,7 @@ class Keyspace {
   Keyspace(const Keyspace&) = delete;
   Keyspace& operator=(const Keyspace&) = delete;
 
-  // Requires a stripe, unless the settings cannot change concurrently.
+  // The caller holds any one stripe, unless it knows that the settings cannot change concurrently.
   const KeyspaceOptions& options() const;
   // Reads one setting from any thread: Get(&KeyspaceOptions::maxmemory).
   int64_t Get(int64_t KeyspaceOptions::* setting) const;
@@ -154,7 +154,7 @@ class Keyspace {
   // The slots that this shard serves.
   SlotStates& slots();
   const SlotStates& slots() const;
-  // Collects the changed keys of slots that migrate.
+  // Returns the hook through which a slot migration observes writes.
   SlotWatch& slot_watch();
 
   // Large arguments that come through the log in pieces.
@@ -168,26 +168,25 @@ class Keyspace {
 
   // Call before the first command. The listener must outlive the last one.
   void SetChangeListener(ChangeListener* listener);
-  // While on, the listener gets OnCommandDone for every applied command, even one that changes nothing.
-  // A command that is running during this call may be reported only in part. Thread-safe.
+  // While on, the ChangeListener gets OnCommandDone for every applied command, even one that changes nothing. A
+  // command that is running during this call may be reported only in part. Thread-safe.
   void FollowCommands(bool on);
-  // Called by the applier to notify the listener.
+  // The applier calls these. They forward to the matching method of the ChangeListener, if there is one.
   void TellRecordApplied();
   void TellEntryApplied();
   void TellPublished(bool sharded, std::string_view channel, std::string_view message,
                      uint64_t barrier);
 
-  // Sets a function that long reads call each time they have released their stripe locks, so its thread holds no
-  // stripe. Call this before the first read.
+  // Sets a callback that cursors run between their steps, through BetweenHolds, while their thread holds no stripe.
+  // Call this before the first read.
   void SetBetweenHolds(std::function<void()> run);
   void BetweenHolds();
 
   // Exchanges two databases (SWAPDB). All stripes held exclusively.
   void SwapDatabases(int a, int b, const AccessContext& access);
 
-  // Replaces this keyspace's data, seed, settings and modification cells with those of `loaded`.
-  // WATCH stays exact, since the cells are part of the state. The old contents are freed in the
-  // background.
+  // Replaces this keyspace's data, seed, settings and ModifiedCells with those of `loaded`. WATCH stays exact,
+  // because the cells record when each key last changed. The old contents are freed in the background.
   //
   // Requires all stripes, exclusively, and no running checkpoint on either keyspace. `loaded` must
   // have no other user, and may only be destroyed afterwards.
@@ -219,7 +218,7 @@ class Keyspace {
   uint64_t expired_keys() const;
   uint64_t expired_fields() const;
   void CountExpiredFields(uint64_t count);
-  // Number of flushed or deleted values that the reaper has not freed yet. Any thread.
+  // Number of flushed or deleted values that the lazy-free thread has not freed yet. Any thread.
   size_t pending_frees() const;
   uint64_t background_frees() const;  // since the start
 
@@ -258,18 +257,18 @@ class Db {
   const Object* FindNoTouch(std::string_view key) const;
   // Returns true if the key has expired and has not been removed yet.
   bool HoldsExpired(std::string_view key) const;
-  // Report the key, or all keys, to access().due if they have expired, as a read would. NoteAllExpired
-  // requires all stripes.
+  // Record the key, or all keys, in access().due if they have expired, as a read of them would (due_keys.h).
+  // NoteAllExpired requires all stripes.
   void NoteExpired(std::string_view key) const;
   void NoteAllExpired() const;
-  // Report to access().due that a read depends on a field with this expiry (or kNoExpiry), or on
-  // all fields of the object.
+  // Record the hash in access().due if a field that the read depends on has expired since the last log entry.
+  // NoteField checks one field's expiry time (or kNoExpiry), and NoteAllFields checks all fields.
   void NoteField(const Object& hash, int64_t expire_at_ms) const;
   void NoteAllFields(const Object& object) const;
-  // Returns true if the key was modified after the log index `since`, even if it has the same value again.
-  // existed: whether it existed at that index. Expiry counts as a modification; the later removal of the expired
-  // key does not. Can return true for an unmodified key, because keys share cells and a swapped database changes
-  // as a whole, but never false for a modified one.
+  // For WATCH: returns true if the key was modified after the log index `since`, even if it has the same value
+  // again. `existed` says whether the key existed at that index. Expiry counts as a modification; the later removal
+  // of the expired key does not. False positives are possible (see ModifiedCells and ModifiedFloors), false
+  // negatives are not.
   bool ChangedSince(std::string_view key, uint64_t since, bool existed) const;
 
   // --- writes: the key's stripe is held exclusively ---
@@ -282,7 +281,7 @@ class Db {
   // Moves the value and its expiry to `to`, which it overwrites. Returns false if `from` is
   // missing. Requires both stripes.
   bool Rename(std::string_view from, Db& to_db, std::string_view to);
-  // Copies the key. The caller has made sure that `to` does not exist or may be replaced.
+  // Copies the key, and overwrites `to` if it exists. Returns false if `from` is missing.
   bool Copy(std::string_view from, Db& to_db, std::string_view to);
 
   // --- whole database: all stripes are held ---

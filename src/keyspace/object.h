@@ -21,7 +21,7 @@ enum class Type : uint8_t {
 #undef KIWI_ROW
 };
 
-// "string", "hash", … as TYPE answers.
+// Returns the name that the TYPE command reports, such as "string" or "hash".
 std::string_view TypeName(Type type);
 
 inline constexpr int64_t kNoExpiry = -1;
@@ -31,8 +31,8 @@ constexpr bool HasPassed(int64_t at_ms, int64_t now_ms) {
   return at_ms != kNoExpiry && at_ms <= now_ms;
 }
 
-// Read-only outside keyspace/. Valid while the lock of its stripe is held, and until the next
-// mutation of the same key (which may move it).
+// A key and its value. Read-only outside keyspace/. A pointer is valid while the key's stripe is locked, and until
+// the next change to the same key, which may move the object.
 class Object {
  public:
   Object(const Object&) = delete;
@@ -63,7 +63,7 @@ class Object {
 
   // --- for keyspace/ only ---
 
-  // Prefetches enough for a short key with a short value.
+  // Prefetches the first two cache lines, which hold a short key with a short value.
   void Prefetch() const {
     __builtin_prefetch(this);
     __builtin_prefetch(reinterpret_cast<const char*>(this) + 64);
@@ -80,7 +80,7 @@ class Object {
     Access access;
   };
 
-  // The caller must fill in the value.
+  // Allocates an object and copies the key into it. The caller must fill in the value.
   static Object* New(const Shape& shape, std::string_view key, size_t value_size);
   static void Free(Object* object);  // does not free the body
   // Returns the size that New would allocate.

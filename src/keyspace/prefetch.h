@@ -20,7 +20,7 @@ class SlotTable;
 // May be used only by the applier, or by a thread that holds the keys' stripes.
 class Prefetch {
  public:
-  // Slightly more than the number of cache misses that the processor can overlap.
+  // Batch size: slightly more than the number of cache misses that the processor can overlap.
   static constexpr size_t kKeysMax = 16;
 
   // Hashes computed with the keyspace's seed.
@@ -28,7 +28,7 @@ class Prefetch {
     uint64_t key;
     uint64_t element;  // element to be looked up; 0 for none
   };
-  // Any thread.
+  // Compute the hashes for Add ahead of time. Any thread may call these, without a lock.
   static Hashes HashesOf(const Keyspace& keyspace, std::string_view key, std::string_view element);
   static uint64_t HashOfElement(const Keyspace& keyspace, std::string_view element);
 

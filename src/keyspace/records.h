@@ -33,7 +33,8 @@ class Records {
   using Text = std::shared_ptr<const std::string>;
   using Frozen = std::vector<std::pair<std::string, Text>>;
 
-  // Returns null if there is none. A text is immutable, so comparing pointers detects a change.
+  // Returns the record's text, or null if there is none. Texts are immutable, so comparing pointers detects a
+  // change.
   Text Find(std::string_view name) const;
   // Visits the records whose names begin with `prefix`, by name.
   void ForEach(std::string_view prefix,

@@ -17,7 +17,7 @@ namespace kiwi::keyspace {
 // The longest string that proto-max-bulk-len may allow: it has to fit into one log entry.
 inline constexpr int64_t kStringBytesMax = int64_t{1} << 30;
 
-// The largest apply-work-limit and apply-growth-limit. Low enough that sums cannot overflow.
+// Upper bound for apply-work-limit and apply-growth-limit, low enough that sums of them cannot overflow.
 inline constexpr int64_t kApplyLimitMax = int64_t{1} << 60;
 
 // The choices of maxmemory-policy, in the option's order.
@@ -54,7 +54,7 @@ constexpr bool CountsAccesses(EvictionPolicy policy) {
 // The classes of notify-keyspace-events: bit i of the setting stands for the i-th letter.
 using config::kEventClasses;
 constexpr int64_t EventClass(char letter) { return int64_t{1} << kEventClasses.find(letter); }
-// The channels whose messages name the changed fields of a hash.
+// The notify-keyspace-events flags of the channels whose messages name the changed fields of a hash.
 inline constexpr int64_t kSubkeyChannels =
     EventClass('S') | EventClass('T') | EventClass('I') | EventClass('V');
 
@@ -74,7 +74,7 @@ struct KeyspaceOptions {
   // Limits of a stream's leaves, on which approximate trimming depends; 0: none.
   int64_t stream_node_max_bytes = 4096;
   int64_t stream_node_max_entries = 100;
-  // The limits of XADD IDMP that a new stream gets.
+  // The deduplication limits (XADD IDMP) with which a new stream starts.
   int64_t stream_idmp_duration = 100;
   int64_t stream_idmp_maxsize = 100;
   int64_t maxmemory = 0;  // 0: no limit

@@ -31,7 +31,7 @@ enum class SlotState : uint8_t {
 
 constexpr bool IsHidden(SlotState state) { return state >= SlotState::kArriving; }
 
-// A mask has a bit for each slot of one stripe.
+// One bit for each slot of a stripe.
 using SlotMask = std::bitset<kSlotsPerStripe>;
 
 class SlotStates final : public RecordListener {
@@ -50,7 +50,7 @@ class SlotStates final : public RecordListener {
   // Returns true if a slot is frozen or arriving.
   bool handing_over() const { return handing_over_.load(std::memory_order_relaxed); }
 
-  // hidden, unserved and moved_at require a stripe.
+  // hidden, unserved and moved_at require the caller to hold a stripe lock, any one.
   const SlotMask& hidden(int stripe) const { return hidden_[static_cast<size_t>(stripe)]; }
   const SlotMask& unserved(int stripe) const { return unserved_[static_cast<size_t>(stripe)]; }
   // Returns the log index at which the slot last left or arrived, or 0.

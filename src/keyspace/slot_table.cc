@@ -22,7 +22,7 @@ namespace kiwi::keyspace {
 
 namespace {
 
-// The capacities that fill jemalloc's size classes 48, 64, 96 … 304; then doubling.
+// Leaf capacities that fill jemalloc's size classes of 48, 64, 96 … bytes. Beyond these, the capacity doubles.
 constexpr std::array<uint8_t, 9> kSteps = {3, 5, 8, 12, 16, 19, 23, 26, 32};
 constexpr unsigned kStepMax = 24;
 
@@ -61,7 +61,8 @@ unsigned Leaf::StepFor(size_t n) {
   return step;
 }
 
-// The fingerprints are read 16 at a time: room for the last group is part of the size.
+// Layout: header, fingerprints padded to 8 bytes, object pointers. MatchGroup reads 16 bytes at a time, so it may
+// read past the fingerprints into the pointers, but never past the allocation.
 size_t Leaf::BytesFor(size_t capacity) {
   return sizeof(Leaf) + ((capacity + 7) & ~size_t{7}) + capacity * sizeof(Object*);
 }
@@ -175,7 +176,7 @@ Object* SlotTable::Find(uint64_t hash, std::string_view key) const {
   return i == Leaf::kNotFound ? nullptr : leaf->at(i);
 }
 
-// The first directory entry that points to a leaf of the given depth that covers the hash.
+// Returns the index of the first directory entry of the leaf that covers `hash` and has the given depth.
 size_t SlotTable::LeafStart(uint64_t hash, int depth, int directory_depth) {
   if (depth == 0) return 0;
   return (hash >> (64 - depth)) << (directory_depth - depth);
@@ -207,8 +208,8 @@ Leaf* SlotTable::AddLeaf(uint64_t hash) {
   return leaf;
 }
 
-// Keeps the directory proportional to the number of keys, even under deliberate collisions.
-// Colliding leaves grow instead.
+// Refuses a split that would make the directory large compared with the number of keys, which deliberate hash
+// collisions could cause. The leaf then grows beyond kSplitCount instead.
 bool SlotTable::MaySplit(const Leaf& leaf) const {
   if (leaf.depth() >= kDepthMax) return false;
   return leaf.depth() < depth_ || DirectorySize() <= 64 + size_t{count_} * 2;

@@ -44,7 +44,7 @@ class alignas(8) Leaf {
 
   Object* at(size_t i) const { return pointers()[i]; }
   void set(size_t i, Object* object) { pointers()[i] = object; }
-  // Prefetches what Find reads first.
+  // Prefetches the header and the fingerprints, which Find reads first.
   void Prefetch() const {
     __builtin_prefetch(this);
     __builtin_prefetch(reinterpret_cast<const char*>(this) + 48);
@@ -57,9 +57,9 @@ class alignas(8) Leaf {
   void Add(uint64_t hash, Object* object);     // count() < capacity()
   void RemoveAt(size_t i);                     // The last object fills the gap.
 
-  // Each object has an "unsaved" mark, set if checkpoint number marked_for() has yet to save it (ObjectSaver).
-  // For any later checkpoint, all objects count as unsaved. Marks move with their objects, and a new
-  // object is unmarked. Marks are written under the stripe's exclusive lock, or by the single
+  // Each object has an "unsaved" mark, which is set while checkpoint number marked_for() still has to save the
+  // object (see ObjectSaver). For any later checkpoint, all objects count as unsaved. Marks move with their
+  // objects, and a new object has none. Marks are written under the stripe's exclusive lock, or by the single
   // checkpoint writer under the shared lock.
   static constexpr size_t kMarksMax = 32;
   uint32_t marked_for() const { return marked_for_; }

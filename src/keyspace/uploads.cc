@@ -10,7 +10,7 @@
 namespace kiwi::keyspace {
 namespace {
 
-// Allocates the whole upload without touching its pages.
+// Returns an empty blob with capacity for `size` bytes. Its pages stay untouched until pieces arrive.
 Blob* NewBlob(int home, size_t size) {
   auto* const blob = new Blob(home);
   blob->Resize(size, /*exact=*/true);

@@ -10,7 +10,7 @@
 namespace kiwi::keyspace {
 namespace {
 
-// The checksum covers only the size of a larger value.
+// For a value longer than this, the checksum covers only its size.
 constexpr size_t kHashedValueBytesMax = 256;
 // Checksums are kept for this many recent entries. Check ignores a sample of an older entry.
 constexpr size_t kEntriesMax = 2048;

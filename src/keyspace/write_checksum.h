@@ -48,15 +48,17 @@ class WriteChecksum {
   void AddChange(uint64_t log_index, int db, uint64_t key_hash, const Object* object);
   // Adds the arguments of a write that a script has called.
   void AddScriptWrite(uint64_t log_index, std::span<const std::string_view> args);
-  // Adds a number that tells how a script has ended.
+  // Adds `outcome`, a number that stands for the way a script ended.
   void AddScriptEnd(uint64_t log_index, uint64_t outcome);
 
-  // Forgets all earlier writes, after an operator has changed the data outside the log. Values from before and
-  // after a restart are never compared. If the nodes restart at different indexes, their leader logs a common one.
+  // Resets the checksum to 0 at `log_index`, after an operator has changed the data outside the log. Values from
+  // before and after a reset are never compared. If nodes reset at different indexes, the leader logs another reset
+  // that all of them apply.
   void Restart(uint64_t log_index) KIWI_EXCLUDES(mu_);
   // Records the value at the end of an entry.
   void EndEntry(uint64_t index, uint64_t term) KIWI_EXCLUDES(mu_);
-  // Compares a sample that a leader has logged with this node's value at the same entry, if that is still known.
+  // Compares a checksum that a leader has written to the log with this node's value at the same entry, and records
+  // the result for history(). Does nothing if that entry is too old.
   void Check(const ChecksumSample& logged) KIWI_EXCLUDES(mu_);
 
   // A checkpoint stores state(), and Load continues from it.

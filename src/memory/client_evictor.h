@@ -12,7 +12,7 @@
 
 namespace kiwi::memory {
 
-// The class is thread-safe.
+// Thread-safe.
 class ClientEvictor {
  public:
   // The collaborators must outlive every call.

@@ -93,7 +93,7 @@ std::string ReadAllocatorReport() {
 
 namespace {
 
-// Lowers `limit` to the numbers in `file` of the group and its ancestors. The word "max" means no limit.
+// Lowers *limit to the smallest value of `file` in the cgroup `group` and its ancestors. "max" means no limit.
 void ApplyLimits(const std::string& mount, std::string group, const char* file,
                  std::optional<uint64_t>* limit) {
   for (;; group = storage::ParentPath(group)) {

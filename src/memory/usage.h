@@ -18,7 +18,8 @@ struct AllocatorStats {
 AllocatorStats ReadAllocator();
 // Returns the allocator's human-readable report, or an empty string if it has none.
 std::string ReadAllocatorReport();
-// Moves a malloc block if its slab is less than three quarters full. Returns the block's current address.
+// Moves a malloc block to a new allocation if its jemalloc slab is less than three quarters full. Returns the
+// block's address, new or unchanged.
 void* MoveIfSparse(void* block, size_t size);
 // Starts the allocator's background threads again, which a forked process has lost.
 void RestartAllocatorThreads();

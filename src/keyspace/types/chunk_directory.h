@@ -5,8 +5,8 @@
 // element counts. Ten million small list elements make 40,000 chunks in 400 groups. A change writes
 // one group.
 //
-// Copies share groups and chunks, which are copied on write. So a checkpoint or a long read takes a
-// snapshot for one reference per group, and reads it without a lock.
+// Copies of a directory share its groups and chunks, which are copied on write. So a checkpoint or a long read can
+// take a snapshot at the cost of one reference per group, and read it without a lock.
 #pragma once
 
 #include <algorithm>
@@ -56,12 +56,12 @@ class ChunkDirectory {
 
   size_t size() const { return size_; }  // elements
   size_t chunk_count() const;            // linear in the number of groups
-  // Includes the chunks.
+  // Returns the memory of the directory and all its chunks.
   size_t memory_bytes() const {
     return bytes_ + groups_.capacity() * (sizeof(Entry) + sizeof(Group));
   }
 
-  // --- places; Last and Find need an element ---
+  // --- places; Last and Find require size() > 0 ---
   Place Last() const;
   Place Find(size_t rank) const;
   // Returns the first chunk for which before(bound, chunk) is false, or the end. The chunks must be
@@ -77,7 +77,8 @@ class ChunkDirectory {
 
   // --- changes ---
 
-  // Returns the chunk, unshared, to be changed or replaced. The caller must then call Put.
+  // Returns the chunk for changing, after copying it if it is shared. The caller must then store the changed or
+  // replaced chunk with Put.
   Chunk* Take(const Place& place);
   void Put(const Place& place, Chunk* chunk);
   // Adds the chunk before `place`, which may be at the end. Returns where it is.
@@ -96,7 +97,7 @@ class ChunkDirectory {
     uint32_t bytes;
     [[no_unique_address]] typename Chunk::Bound bound;
   };
-  // One allocation that includes the slots.
+  // Header of a group. Its `size` slots follow in the same allocation.
   struct Group {
     static constexpr size_t kMax = (2048 - 16) / sizeof(Slot);  // 127 without a bound
     std::atomic<uint32_t> refs{1};
@@ -109,8 +110,8 @@ class ChunkDirectory {
     Group* group;
     size_t count;  // of elements
   };
-  // A 16-byte vector of entries. The size matters, because there are many lists and most have one
-  // group.
+  // A vector of Entry that takes 16 bytes, where std::vector takes 24. That matters because every large list has
+  // one, and most have a single group.
   class Entries {
    public:
     Entries() = default;
@@ -273,7 +274,7 @@ void ChunkDirectory<Chunk>::Unref(Group* group) {
 template <typename Chunk>
 auto ChunkDirectory<Chunk>::Own(size_t index) -> Group& {
   Group*& group = groups_[index].group;
-  // A sole owner cannot race with a new reference.
+  // If this directory holds the only reference, no other thread can add one, so the group is safe to change.
   if (group->refs.load(std::memory_order_acquire) == 1) return *group;
   Group* const own = new (Allocate(GroupBytes(group->size))) Group;
   own->size = group->size;
@@ -372,7 +373,8 @@ auto ChunkDirectory<Chunk>::Insert(const Place& at, Chunk* chunk) -> Place {
   if (groups_.empty()) {
     AddGroup(0);
   } else if (groups_[place.group].group->size == Group::kMax) {
-    // Insertions at either end leave full groups. Otherwise split in half.
+    // The group is full. For an insertion at the start or end of the directory, start a new group, so that repeated
+    // pushes leave full groups behind. Otherwise split the group in half.
     const bool at_end = place.slot == Group::kMax && place.group + 1 == groups_.size();
     const bool at_begin = place.slot == 0;
     const size_t keep = at_end ? Group::kMax : at_begin ? 0 : Group::kMax / 2;

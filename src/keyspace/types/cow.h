@@ -7,8 +7,8 @@
 
 namespace kiwi::keyspace {
 
-// Copying and reading are as thread-safe as with std::shared_ptr. Only one thread may change a value
-// through its own holder.
+// Like std::shared_ptr, different Cow objects that share a value may be used by different threads. Own() must not
+// run concurrently with any other use of the same Cow object.
 template <typename T>
 class Cow {
  public:

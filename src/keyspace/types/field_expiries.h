@@ -15,9 +15,9 @@
 
 namespace kiwi::keyspace {
 
-// Fields are identified by their position in the HashTable. Times refer to the replicated clock,
-// and a field has expired once its time is at or before `now_ms`. A copy shares its chunks with the
-// original, and needs no lock.
+// The expiry times of one hash's fields, which are identified by their position in the HashTable. Times refer to
+// the replicated clock, and a field has expired once its time is at or before `now_ms`. Copying is cheap, and a
+// copy can be read without a lock.
 class FieldExpiries {
  public:
   FieldExpiries() = default;
@@ -81,9 +81,9 @@ class FieldExpiries {
   // Visits the expired fields until `visit` returns false.
   void VisitExpired(int64_t now_ms, FunctionRef<bool(const Entry&)> visit) const;
 
-  // At most one of few_ and many_ is set. Up to kFewExpiriesMax entries fit in a plain array, since two trees would
-  // take half the memory of a small hash. few_[0] is a header whose `position` holds the count; the entries
-  // after it are sorted by TimeOf.
+  // At most one of few_ and many_ is set. Up to kFewExpiriesMax entries are kept in the plain array few_, because
+  // the two containers of Many would add much to a small hash. few_[0] is a header whose `position` holds the
+  // count; the entries after it are sorted by TimeOf.
   Entry* few_ = nullptr;
   std::unique_ptr<Many> many_;
 };

@@ -108,7 +108,8 @@ void FieldIndex::Split(uint32_t hash) {
     return NewSegment(sizeof(Segment) + (count + count / 4) * sizeof(Place), segment->depth + 1);
   };
   size_t upper = 0;
-  for (const Place place : places) upper += half_of(place);  // An empty place has the hash 0.
+  // An empty place has hash 0, so it adds nothing.
+  for (const Place place : places) upper += half_of(place);
   Segment* const halves[2] = {new_half(segment->count - upper), new_half(upper)};
   for (const Place place : places) {
     if (place.position_plus_1 != 0) Put(halves[half_of(place)], place);
@@ -119,7 +120,8 @@ void FieldIndex::Split(uint32_t hash) {
 void FieldIndex::GrowFor(uint32_t hash) {
   Segment* segment = SegmentFor(hash);
   if (!Full(segment->count, segment->capacity)) return;
-  // If hashes collide, grow the segment instead of splitting it, so the directory stays proportional to count_.
+  // Split a large segment, unless the directory is already large compared with count_, which means that hashes
+  // collide. Then grow the segment instead.
   if (segment->bytes() >= kSplitBytes && segment->depth < kDepthMax &&
       directory_.size() <= 64 + count_ / 64) {
     Split(hash);
@@ -147,7 +149,8 @@ void FieldIndex::Insert(uint32_t hash, uint32_t position) {
 void FieldIndex::Erase(uint32_t hash, uint32_t position) {
   Place* gone = PlaceOf(hash, position);
   Segment* segment = SegmentFor(hash);
-  // Backward-shift deletion: move up the entries that the gap would hide.
+  // Backward-shift deletion: a probe stops at an empty place, so move later entries of the probe sequence into the
+  // gap.
   auto gap = static_cast<uint32_t>(gone - segment->places());
   for (uint32_t i = segment->Next(gap); segment->places()[i].position_plus_1 != 0;
        i = segment->Next(i)) {

@@ -36,7 +36,7 @@ class FieldIndex {
   }
   void Insert(uint32_t hash, uint32_t position);
   void Erase(uint32_t hash, uint32_t position);
-  // The field at `from` has moved to `to`.
+  // Records that the field with this hash has moved from position `from` to position `to`.
   void Move(uint32_t hash, uint32_t from, uint32_t to);
 
   size_t memory_bytes() const { return segment_bytes_ + directory_.capacity() * sizeof(Segment*); }
@@ -73,7 +73,7 @@ class FieldIndex {
   Place* PlaceOf(uint32_t hash, uint32_t position);
   static void Put(Segment* segment, Place place);
   void GrowFor(uint32_t hash);
-  // Resize, Split and Replace free the segment that holds `hash`, and install its successors.
+  // Resize, Split and Replace free the segment that holds `hash`, and point the directory to its replacements.
   void Resize(uint32_t hash, size_t bytes);
   void Split(uint32_t hash);
   void Replace(uint32_t hash, Segment* lower, Segment* upper);

@@ -47,8 +47,9 @@ class HashReader {
   std::optional<std::string_view> Get(std::string_view field) const;
   HashField At(size_t i) const;  // i < size(); O(1) when large, O(i) when packed
   void ForEach(FunctionRef<void(HashField)> visit) const;
-  // Works like Db::Scan: visits each field that exists throughout at least once. A packed hash is visited whole.
-  // Goes from the end to the start, because deletion moves the last field into the gap.
+  // Visits about `count` fields from `cursor`, and returns the next cursor (0 at the end), like Db::Scan. Each
+  // field that exists throughout the scan is visited at least once; a packed hash is visited in one call. The scan
+  // runs from the last field to the first, because a deletion moves the last field into the gap.
   uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(HashField)> visit) const;
 
  private:
@@ -66,7 +67,7 @@ class HashWriter {
     size_t bytes;  // of a field or value
   };
   HashWriter(Db& db, std::string_view key);
-  // For another type with the encodings of a hash (set_value.h).
+  // Writes a value of another type that uses the encodings of a hash, namely a set (set_value.h).
   HashWriter(Db& db, std::string_view key, Type type, const PackedLimits& limits);
   ~HashWriter();
   HashWriter(const HashWriter&) = delete;
@@ -74,7 +75,7 @@ class HashWriter {
 
   size_t size() const;
   std::optional<std::string_view> Get(std::string_view field) const;
-  // Returns the field's time or kNoExpiry, and nullopt if the field is missing.
+  // Returns the field's expiry time, kNoExpiry if it has none, or nullopt if the field is missing.
   std::optional<int64_t> GetExpiry(std::string_view field) const;
   // Sets a field, and returns true if it is new. `at_ms` is its expiry time, kNoExpiry or kKeepExpiry. If that
   // time has passed, the caller must ensure that another field stays live.
@@ -104,7 +105,7 @@ class HashWriter {
   ExpiredFields expired_;
 };
 
-// Functions for the TypeSpec of each type with these encodings.
+// TypeSpec functions that hashes and sets share, because they have the same encodings.
 bool ValidPackedFields(uint8_t encoding, std::string_view value);
 Body* LoadFields(uint8_t encoding, int home, uint64_t hash_seed, ValueSource& in);
 ElementCursor WalkFields(const Object& object, const ElementRange& range, Keyspace* hold);
@@ -136,7 +137,7 @@ class PackedHash {
   std::optional<Place> Find(std::string_view field) const;
   // Stops when `visit` returns false.
   void ForEach(FunctionRef<bool(HashField)> visit) const;
-  // Returns true if the block is well-formed. For blocks from the disk.
+  // Returns true if the block is well-formed. Call it on blocks that were read from disk.
   bool Valid() const;
 
   static size_t EntryBytes(std::string_view field, std::string_view value) {
@@ -158,10 +159,10 @@ class PackedHash {
 // --- live fields ---
 //
 // LiveHash and LiveFields read a hash as clients see it, without the fields that have expired at
-// the Db's moment. The key's stripe must be held, and views stay valid until the hash is changed.
-// The fields that are read are reported to AccessContext::due.
+// db.access().now_ms. The key's stripe must be held, and views stay valid until the hash is changed. If a field
+// that they read has expired since then, they report the hash to AccessContext::due.
 
-// Reads single fields. The cost does not depend on how many have expired.
+// Looks up single live fields, at a cost that does not depend on how many fields have expired.
 class LiveHash {
  public:
   LiveHash(const Db& db, const Object& object) : db_(db), object_(object) {}
@@ -169,7 +170,7 @@ class LiveHash {
   std::optional<std::string_view> Get(std::string_view field) const {
     return object_.has_expiring_fields() ? GetInTable(field) : HashReader(object_).Get(field);
   }
-  // Returns the field's time or kNoExpiry, and nullopt if the field is missing.
+  // Returns the field's expiry time, kNoExpiry if it has none, or nullopt if the field is missing.
   std::optional<int64_t> GetExpiry(std::string_view field) const;
   // Works like HashReader::Scan, but skips expired fields. They still count towards `count`.
   uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(HashField)> visit) const;

@@ -34,7 +34,7 @@ bool PackedList::Valid() const {
   for (std::string_view element; !rest.empty(); ++count) {
     mark_found |= count == header.mark_index && all.size() - rest.size() == header.mark_offset;
     if (!TakeElement(&rest, &element)) return false;
-    // Comparisons rely on the canonical encoding.
+    // Elements are compared by their packed bytes, so reject any encoding but the canonical one.
     packed.clear();
     AppendElement(ElementText(element, scratch), &packed);
     if (packed != element) return false;
@@ -72,8 +72,8 @@ PackedList::Change::Change(PackedList list, size_t at, size_t removed, std::stri
   removed_ = tail.substr(0, tail.size() - rest.size());
   header_.count = static_cast<uint16_t>(header_.count - removed + added);
   Spot mark = found.mark;
-  // A mark after the change moves with its element, unless it would land at the end, where it is
-  // useless.
+  // If the marked element lies after the changed range, keep the mark on it and adjust the mark's index and offset.
+  // Do not keep a mark at the end of the block, where it saves no scanning.
   const size_t moved = header_.mark_index - removed + added;
   if (header_.mark_index >= at + removed && header_.mark_index > at && moved < header_.count) {
     mark = {moved, header_.mark_offset - removed_.size() + packed_.size()};
@@ -197,7 +197,7 @@ void LargeList::Insert(size_t rank, std::string_view element) {
   size_t at = rank - place.first;
   if (fits(place)) return Change(place, at, 0, element, 1);
   if (rank == size()) return add_chunk(chunks_.Next(place));
-  if (at > 0) {  // the block splits there
+  if (at > 0) {  // Split the full block at the insertion point.
     const PackedList list = chunks_.At(place).list();
     const size_t offset = list.OffsetOf(at);
     const std::string tail = PackedList::Make(list.elements().substr(offset), list.size() - at);
@@ -220,7 +220,8 @@ void LargeList::Replace(size_t rank, std::string_view element) {
   const Place place = chunks_.Find(rank);
   const PackedList list = chunks_.At(place).list();
   const size_t at = rank - place.first;
-  if (list.size() == 1) {  // The old element may have been oversized.
+  // A block with one element has no size limit. If the new element is smaller, the block may now merge.
+  if (list.size() == 1) {
     Change(place, at, 1, element, 1);
     return JoinWithNeighbour(place);
   }
@@ -238,7 +239,7 @@ ListChunks LargeList::Erase(size_t begin, size_t end) {
   const size_t count = chunks_.At(place).count();
   if (end - place.first < count || (at > 0 && end - place.first == count)) {
     Change(place, at, end - begin, {}, 0);
-    // Do not merge at the ends, where pushes and pops would split the chunk again.
+    // Do not merge the first or last chunk, because further pushes would soon split it again.
     if (place.first > 0 && place.first + count - (end - begin) < size()) JoinWithNeighbour(place);
     return cut;
   }
@@ -289,7 +290,7 @@ size_t LargeList::EraseEqual(std::string_view element, size_t limit, bool from_e
       place = chunks_.Erase(place);
     } else {
       if (here > 0) Change(place, 0, list.size(), rest, count);
-      // Join the block with its neighbour that was searched before it.
+      // If the block has shrunk, try to merge it with the neighbour that has already been searched.
       Place lower = place;
       const bool has_neighbour = from_end || chunks_.Retreat(&lower);
       const bool joined = here > 0 && has_neighbour && JoinWithNext(lower);
@@ -470,7 +471,8 @@ void ListWriter::ChangeLarge(FunctionRef<void(LargeList&)> change) {
   change(list);
   edit_.AddBytes(static_cast<int64_t>(list.memory_bytes()) - before);
   if (list.size() == 0) return edit_.Remove();
-  // Convert back only well below the limit, to avoid flapping.
+  // Return to the packed encoding only at half its size limit, so that a list near the limit does not convert back
+  // and forth.
   const PackedList first = list.chunks().At({}).list();
   const std::string_view block = first.block();
   if (first.size() < list.size() || block.size() > kInlineValueMax / 2) return;
@@ -539,7 +541,7 @@ size_t ListWriter::EraseEqual(std::string_view text, size_t limit, bool from_end
   const std::string_view element = packed.bytes();
   size_t erased = 0;
   if (large() != nullptr) {
-    // ChangeLarge raises the change event, so there must be something to erase.
+    // ChangeLarge always reports the key as changed, so call it only if there is something to erase.
     bool found = false;
     ListReader(*edit_.object()).FindEqual(0, size(), from_end, text, [&](size_t) {
       found = true;

@@ -46,7 +46,7 @@ class PackedList {
   std::string_view elements() const { return ElementsFrom(0); }
   // Returns the offset of element i in elements(). For i == size(), returns the end.
   size_t OffsetOf(size_t i) const { return Find(i).at.offset; }
-  // The element as it is packed.
+  // Returns element i in its packed encoding.
   std::string_view At(size_t i) const {
     std::string_view rest = ElementsFrom(OffsetOf(i));
     return Take(&rest);
@@ -59,8 +59,8 @@ class PackedList {
     for (; begin < end; ++begin) visit(Take(&rest));
   }
 
-  // Replaces `removed` elements at position `at` with `added` packed ones. The views must stay
-  // valid until Apply.
+  // A planned edit of a block: replaces `removed` elements at position `at` with the `added` elements in `packed`.
+  // The block and `packed` must stay valid until Apply.
   class Change {
    public:
     Change(PackedList list, size_t at, size_t removed, std::string_view packed, size_t added);
@@ -86,7 +86,7 @@ class PackedList {
   };
   struct Found {
     Spot at;
-    Spot mark;  // new mark: near `at`, or the header's own
+    Spot mark;  // new mark for the header: near `at`, or unchanged
   };
   static constexpr size_t kMarkDistance = 16;
 
@@ -114,7 +114,7 @@ class PackedList {
 // A large list has packed blocks of up to 4 KiB in a ChunkDirectory. A longer element has
 // its own block.
 
-// One allocation: this header and the block.
+// A chunk of a large list: this header, followed by a PackedList block in the same allocation.
 class ListChunk {
  public:
   struct Bound {};  // Lists are not searched by key.
@@ -149,10 +149,11 @@ class LargeList final : public Body {
   size_t size() const override { return chunks_.size(); }
   const ListChunks& chunks() const { return chunks_; }
 
-  // Elements are given as they are packed (listpack.h).
+  // `element` is in the packed encoding (listpack.h), here and below.
   void Insert(size_t rank, std::string_view element);
   void Replace(size_t rank, std::string_view element);
-  // Returns the removed chunks, so that the caller can free them in the background.
+  // Erases the elements of [begin, end). Returns the chunks that were cut out whole, so that the caller can free
+  // them in the background.
   ListChunks Erase(size_t begin, size_t end);
   // Passes the packed first or last element to `show`, and erases it. Returns false, and does
   // nothing, if it is alone in its block.
@@ -194,8 +195,8 @@ enum ListEncoding : uint8_t {
   kListLarge = 1,   // a LargeList
 };
 
-// Views stay valid until the list is changed. Integers are formatted into the scratch, and stay
-// valid until its next use.
+// Reads a list. Views stay valid until the list is changed. An integer element is formatted into `scratch`, and its
+// view is valid until the next use of `scratch`.
 class ListReader {
  public:
   explicit ListReader(const Object& object);

@@ -84,7 +84,7 @@ inline bool TakeNumber(std::string_view* in, int64_t* number) {
   *number = ElementNumber(element);
   return true;
 }
-// Unpacks what TakeElement took. The scratch holds the digits of an integer.
+// Returns the text of a packed element. For an integer, the result points into `scratch`.
 std::string_view ElementText(std::string_view element, StringScratch& scratch);
 void AppendElement(std::string_view text, std::string* out);
 void AppendNumber(int64_t number, std::string* out);
@@ -133,7 +133,7 @@ inline bool TakeListpackNumber(std::string_view* in, int64_t* number) {
   return element.is_number;
 }
 
-// Packs the text of an integer as a number.
+// Appends `text` with its trailing length. Text that is a canonical integer is stored as a number.
 void AppendListpackElement(std::string_view text, std::string* out);
 void AppendListpackNumber(int64_t number, std::string* out);
 // Returns how many bytes AppendListpackNumber appends.

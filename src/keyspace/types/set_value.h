@@ -43,7 +43,7 @@ class SortedInts {
   std::string_view block_;
 };
 
-// Views stay valid until the set is changed; the digits of an integer until the next call.
+// Reads a set. Views stay valid until the set is changed, but a member of an intset only until the next call.
 class SetReader {
  public:
   explicit SetReader(const Object& object);

@@ -44,7 +44,7 @@ class SortedChunks {
     return place.at > 0 ? &(*chunks_[place.chunk])[place.at - 1]
                         : &chunks_[place.chunk - 1]->back();
   }
-  // The element may change, but not its key.
+  // Returns the element for changing, or null if there is none. The caller must not change its key.
   T* Change(const Key& key) {
     const Place place = PlaceOf(key);
     if (place.chunk == chunks_.size()) return nullptr;
@@ -168,7 +168,7 @@ class SortedChunks {
   };
 
   static constexpr size_t kMax = 63;
-  // Keys that are views cannot be indexed, because they point into elements that may move.
+  // string_view keys are not copied into index_, because they point into elements that may move.
   static constexpr bool kHasIndex = !std::is_same_v<Key, std::string_view>;
   static constexpr size_t kChunkBytes = AllocationSize(Cow<std::vector<T>>::kNodeBytes) +
                                         sizeof(Cow<std::vector<T>>) +
@@ -203,7 +203,7 @@ class SortedChunks {
   Place Partition(Before before) const {
     const size_t chunk = FindChunk(before);
     if (chunk == chunks_.size()) return {chunk, 0};
-    __builtin_prefetch(&*chunks_[chunk]);  // A change reads the reference count.
+    __builtin_prefetch(&*chunks_[chunk]);  // Cow::Own will read the reference count.
     const std::span<const T> items = ItemsOf(chunk);
     std::span<const T> part = items;
     constexpr size_t kParts = 8;
@@ -225,7 +225,7 @@ class SortedChunks {
     return Partition([&](const Key& other) { return !(key < other); });
   }
 
-  // Makes room in a full chunk. Returns the new place.
+  // Splits the full chunk at `place` in half. Returns where `place` is afterwards.
   Place Split(Place place) {
     std::vector<T>& lower = chunks_[place.chunk].Own();
     const size_t keep = kMax / 2;

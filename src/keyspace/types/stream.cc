@@ -9,7 +9,7 @@
 namespace kiwi::keyspace {
 namespace {
 
-constexpr size_t kFreedAtOnce = 64;  // leaves
+constexpr size_t kFreedAtOnce = 64;  // leaves; more are freed in the background
 
 bool IsFull(const StreamLeaf& leaf, size_t bytes, const KeyspaceOptions& options) {
   size_t bytes_max = static_cast<size_t>(options.stream_node_max_bytes);
@@ -96,7 +96,8 @@ const StreamEntry* StreamLookup::Find(StreamId id) {
     }
     return true;
   };
-  // Search again also if the leaf runs out: one that ends with deleted entries may overlap the next leaf's ids.
+  // Start a new search unless `id` lies ahead in the current leaf. Also do so if that leaf runs out: when it ends
+  // with deleted entries, its id range may overlap the next leaf's.
   if (!reader_ || id < entry_.id || id > leaf_->last() || !advance()) {
     reader_.reset();
     const Cow<StreamLeaf>* const found = entries_.leaves_.AtOrBefore(id);
@@ -118,7 +119,8 @@ void Stream::Add(StreamId id, std::span<const std::string_view> fields,
                  const KeyspaceOptions& options) {
   size_t bytes = 0;
   for (const std::string_view field : fields) bytes += field.size();
-  // Trimming can leave a leaf without live entries, and XSETID can then go back before its start.
+  // Drop a last leaf that starts at or after `id`, or the leaves would be out of order. Such a leaf has no live
+  // entries: trimming emptied it, and XSETID then lowered last_id.
   if (!leaves_.empty() && id <= leaves_.back()->first()) {
     const StreamId first = leaves_.back()->first();
     leaf_bytes_ -= BytesOf(*leaves_.back());
@@ -253,7 +255,7 @@ void Stream::ConvertTimes(FunctionRef<int64_t(int64_t)> convert) {
   groups_.ChangeEach([&](Cow<StreamGroup>& group) { group.Own().ConvertTimes(convert); });
 }
 
-// Clients can set both counters to any value, so the arithmetic wraps, as in Redis.
+// Clients can set entries_added and entries_read to any value, so the arithmetic on them may wrap, as in Redis.
 int64_t Stream::EntriesAddedUpTo(StreamId id) const {
   if (entries_added == 0) return 0;
   if (size_ == 0 && id <= last_id) return static_cast<int64_t>(entries_added);

@@ -1,5 +1,5 @@
-// A stream: its entries in leaves, the ids and counters that outlive them, and its consumer groups.
-// Copies are cheap and share what neither of them changes.
+// A stream: its entries, packed in leaves, its last id and counters, and its consumer groups. Copies are cheap,
+// because the parts are copied on write.
 #pragma once
 
 #include <cstddef>
@@ -68,7 +68,7 @@ class StreamLookup {
   StreamEntry entry_;
 };
 
-// The entries that XTRIM removes: the first ones, until a condition holds.
+// Says which of the oldest entries XTRIM removes: all beyond a maximum length, or all below a minimum id.
 struct StreamTrim {
   enum class By : uint8_t { kNothing, kLength, kId };
   By by = By::kNothing;
@@ -80,7 +80,7 @@ struct StreamTrim {
 
 class Stream : public StreamEntries {
  public:
-  // The most bytes of one entry, as in Redis.
+  // Maximum size of one entry, as in Redis.
   static constexpr size_t kEntryBytesMax = size_t{1} << 30;
 
   struct GroupName {
@@ -100,7 +100,8 @@ class Stream : public StreamEntries {
   bool Remove(StreamId id);
   // Returns true if Trim would remove an entry.
   bool Trims(const StreamTrim& trim) const;
-  // Returns the number of removed entries. Memory that is slow to free goes to *garbage.
+  // Removes the oldest entries and returns their number. If many leaves are removed, they go to *garbage, for the
+  // caller to free in the background.
   uint64_t Trim(const StreamTrim& trim, std::shared_ptr<void>* garbage);
   // Appends an untrusted leaf. Returns false if it is malformed.
   bool LoadLeaf(StreamId first, uint32_t live, uint32_t deleted, std::string_view block);
@@ -127,9 +128,10 @@ class Stream : public StreamEntries {
   // Returns the state of XADD IDMP for changing. Creates it with `limits` if there is none.
   StreamProducers& ChangeProducers(StreamProducers::Limits limits = {});
 
-  // Returns how many entries were ever added up to and including `id`, or kUnknown if that cannot be derived.
+  // Returns how many entries were ever added up to and including `id`, or StreamGroup::kUnknown if deletions make
+  // that impossible to tell.
   int64_t EntriesAddedUpTo(StreamId id) const;
-  // Returns true if entries may have been deleted from the id on.
+  // Returns true if XDEL may have removed an entry at or after `id`.
   bool MayHaveGapsFrom(StreamId id) const {
     return size_ > 0 && max_deleted_id != StreamId() && id <= max_deleted_id;
   }

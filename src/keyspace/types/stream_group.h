@@ -1,5 +1,5 @@
-// A consumer group of a stream: how far it has read, its consumers, and the entries that were delivered
-// and not acknowledged yet. Copies share what neither of them changes.
+// A consumer group of a stream: how far it has read, its consumers, and the entries that were delivered and not
+// acknowledged yet. Copies are cheap, because the parts are copied on write.
 #pragma once
 
 #include <cstddef>
@@ -19,7 +19,7 @@ struct StreamIdItself {  // NOLINTNEXTLINE(bugprone-return-const-ref-from-parame
   const StreamId& operator()(const StreamId& id) const { return id; }
 };
 
-// Times are of the replicated clock.
+// A consumer of a group. Its times refer to the replicated clock, not to Unix time.
 struct StreamConsumer {
   static constexpr int64_t kNever = -1;
 
@@ -29,7 +29,7 @@ struct StreamConsumer {
   SortedChunks<StreamId, StreamIdItself> pending;
 };
 
-// Stands for the consumer of an entry that XNACK has released. Only its address identifies it.
+// PendingEntry::consumer points here if XNACK has released the entry. Compared by address, not by content.
 inline const std::string kNoConsumer;
 
 struct PendingEntry {
@@ -38,12 +38,15 @@ struct PendingEntry {
   StreamId id;
   int64_t delivered_ms = 0;  // For a released entry, its ReleasedEntry::turn instead.
   uint64_t deliveries = 0;
-  // The name of a consumer of the same group, which outlives its entries. All copies of the consumer share it.
+  // Points to StreamConsumer::name, which all copies of the consumer share, or to kNoConsumer. A consumer is
+  // removed only together with its pending entries.
   const std::string* consumer = nullptr;
 };
-static_assert(std::is_trivially_copyable_v<PendingEntry>);  // A change moves half a chunk of them.
+// Trivial copies matter, because each insertion or removal shifts about half a chunk of entries.
+static_assert(std::is_trivially_copyable_v<PendingEntry>);
 
-// Released entries are delivered again in the order of their release.
+// An entry that XNACK has released. Released entries are delivered again in order of `turn`, their order of
+// release.
 struct ReleasedEntry {
   int64_t turn = 0;
   StreamId id;
@@ -76,8 +79,8 @@ class StreamGroup {
   const SortedChunks<ReleasedEntry, Turn>& released() const { return released_; }
   const StreamConsumer* FindConsumer(std::string_view consumer) const;  // null: there is none
 
-  // Notes that the consumer was seen, and creates it if need be. The reference is valid until consumers
-  // are created or removed.
+  // Sets the consumer's seen_ms, after creating the consumer if it is missing. The reference is valid until a
+  // consumer is created or removed.
   StreamConsumer& SeeConsumer(std::string_view consumer, int64_t now_ms);
   // Removes an existing consumer and its pending entries. Returns the number of those entries.
   size_t RemoveConsumer(std::string_view consumer);
@@ -108,7 +111,7 @@ class StreamGroup {
   bool Load(ValueSource& in);  // false: malformed
 
  private:
-  // Removes the entry from the list of its consumer, or from that of the released ones.
+  // Removes the entry's id from its consumer's pending list, or from released_. Leaves pending_ unchanged.
   void Disown(const PendingEntry& entry);
 
   SortedChunks<PendingEntry, PendingId> pending_;

@@ -48,7 +48,7 @@ class StreamLeaf {
   StreamLeaf(StreamId id, std::span<const std::string_view> fields);
 
   StreamId first() const { return first_; }
-  StreamId last() const { return last_; }        // last appended id, at least any live one
+  StreamId last() const { return last_; }        // last appended id; no live id is greater
   uint32_t live() const { return live_; }        // entries that are not deleted
   uint32_t deleted() const { return deleted_; }  // still stored in the block
   std::string_view block() const { return block_; }

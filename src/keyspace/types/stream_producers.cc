@@ -9,7 +9,8 @@ size_t BytesOfName(std::string_view name) {
   return AllocationSize(Cow<std::string>::kNodeBytes) + AllocationSize(name.size() + 1);
 }
 
-// Ignores the layout of the chunks, so that a copy loaded from a checkpoint has the same size.
+// Estimates a producer's memory from its record count alone. The real chunk layout would differ after loading a
+// checkpoint, and the size must not.
 size_t BytesOfProducer(const StreamProducers::Producer& producer) {
   constexpr size_t kChunkBytes = 256;
   return AllocationSize(Cow<StreamProducers::Producer>::kNodeBytes) + BytesOfName(*producer.name) +
@@ -44,7 +45,7 @@ void StreamProducers::Change(std::string_view name, FunctionRef<void(Producer&)>
     bytes_ -= BytesOfProducer(**found);
   }
   Producer& producer = found->Own();
-  const Cow<std::string> held = producer.name;  // `name` may point into it.
+  const Cow<std::string> held = producer.name;  // keeps `name` valid, which may point into it
   change(producer);
   if (producer.by_age.empty()) {
     producers_.Erase(*held);

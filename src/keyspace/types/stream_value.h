@@ -36,7 +36,8 @@ inline const Stream& StreamOf(const Object& object) {
 // be changed only through this object.
 class StreamWriter {
  public:
-  // kGroups: for a change that leaves the entries as they are. WATCH does not see it, as in Redis.
+  // The part of the stream that the writer changes. kGroups means only consumer groups, not entries. As in Redis,
+  // WATCH ignores such a change.
   enum class Of : uint8_t { kEntries, kGroups };
 
   StreamWriter(Db& db, std::string_view key, Of changes = Of::kEntries);

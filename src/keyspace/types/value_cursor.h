@@ -15,7 +15,7 @@
 
 namespace kiwi::keyspace {
 
-// Bytes of a string that is too long to be copied at once.
+// Reads a range of a string that is too long to copy under one lock.
 class StringCursor {
  public:
   // Returns true if the string is in a Blob, which the cursor requires.
@@ -33,7 +33,8 @@ class StringCursor {
   BlobCursor cursor_;
 };
 
-// The fields at positions [begin, end) of a hash. A packed one is taken whole.
+// Reads the fields at positions [begin, end) of a hash. For a packed hash, it ignores the range and reads all
+// fields.
 class HashCursor {
  public:
   HashCursor(Keyspace& keyspace, const Object& object, size_t begin, size_t end);
@@ -44,7 +45,8 @@ class HashCursor {
   HashCursor(const Db& db, const Object& object)
       : HashCursor(db, object, 0, HashReader(object).size()) {}
 
-  // Returns the number of fields. A cursor that leaves out expired ones must cover the whole hash.
+  // Returns the number of fields that ForEach visits. If the cursor skips expired fields, this is correct only if
+  // it covers the whole hash.
   size_t size() const;
   size_t begin() const { return begin_; }
   void ForEach(FunctionRef<void(HashField)> visit);
@@ -67,7 +69,7 @@ class HashCursor {
 // the hash is packed.
 std::shared_ptr<FieldNode> HoldField(const Object& object, std::string_view field);
 
-// All fields of a cursor at once, for random access.
+// Collects all fields of a HashCursor, for random access.
 class HashImage {
  public:
   explicit HashImage(HashCursor& cursor);

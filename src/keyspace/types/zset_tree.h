@@ -1,6 +1,6 @@
-// The large form of a sorted set. Each member is an immutable node, which is referenced from two
-// sets of chunks: a directory ordered by (score, member), for ranks and scores, and an unordered
-// array with an index by member, whose positions are the cursors of ZSCAN.
+// The large form of a sorted set. Each member is an immutable node, which two structures point to. A ChunkDirectory
+// ordered by (score, member) serves queries by rank and score. An unordered array with a hash index serves lookups
+// by member, and its positions are the cursors of ZSCAN.
 //
 // Chunks are reference counted and copied on write. So a checkpoint or a long read takes a snapshot
 // by referencing the chunks.
@@ -50,7 +50,7 @@ class ScoredNode {
 // One allocation: this header and the pointers to its nodes, to each of which it holds a reference.
 struct alignas(8) NodeChunk {
   using Bound = double;                  // the greatest score
-  static constexpr uint32_t kMax = 126;  // with the header a kilobyte
+  static constexpr uint32_t kMax = 126;  // fills 1 KiB, with the header
   std::atomic<uint32_t> refs{1};
   uint32_t size = 0;
   uint32_t capacity = 0;
@@ -67,7 +67,7 @@ struct alignas(8) NodeChunk {
   size_t memory_bytes() const { return sizeof(NodeChunk) + capacity * sizeof(ScoredNode*); }
   double bound() const { return last().score; }
   ScoredMember last() const { return nodes()[size - 1]->item(); }
-  // The position of the first node that is not before the item.
+  // Returns the position of the first node that does not sort before `item`.
   size_t Find(const ScoredMember& item) const;
   void Insert(size_t at, ScoredNode* node);  // size < capacity
   void Erase(size_t at);
@@ -111,7 +111,7 @@ class ZsetTree final : public Body {
   void ForEach(size_t begin, size_t end, bool reverse,
                FunctionRef<void(const ScoredMember&)> visit) const;
   ScoredRange Range(size_t begin, size_t end) const { return {order_, begin, end}; }
-  // The unordered array: positions below size().
+  // Returns the member at `position` < size() of the unordered array, for ZSCAN.
   ScoredMember AtPosition(size_t position) const { return NodeAt(position)->item(); }
 
   void Add(const ScoredMember& item);  // The member must be absent.

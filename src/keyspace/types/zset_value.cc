@@ -198,7 +198,8 @@ uint64_t ZsetReader::Scan(uint64_t cursor, size_t count,
     for (const ScoredMember& item : items()) visit(item);
     return 0;
   }
-  // From the end to the start, because a removal moves the last member into the gap.
+  // Scan from the last position to the first. A removal moves the last member into the gap, so a forward scan could
+  // miss it.
   uint64_t position = cursor == 0 ? size() : std::min<uint64_t>(cursor, size());
   for (count = std::max<size_t>(count, 1); position > 0 && count > 0; --count) {
     visit(tree_->AtPosition(static_cast<size_t>(--position)));
@@ -296,7 +297,7 @@ void ZsetWriter::RemoveRange(size_t begin, size_t end) {
   if (end - begin == large->size()) return edit_.Remove();
   edit_.Touch();
   const auto before = static_cast<int64_t>(large->memory_bytes());
-  // The range keeps the members alive during their removal.
+  // Range returns a snapshot, which keeps each member's bytes valid while Remove uses them.
   large->Range(begin, end).ForEach(/*reverse=*/false, [&](const ScoredMember& item) {
     large->Remove(item.member);
   });

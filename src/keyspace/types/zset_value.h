@@ -97,7 +97,7 @@ class ZsetWriter {
   ZsetWriter(const ZsetWriter&) = delete;
   ZsetWriter& operator=(const ZsetWriter&) = delete;
 
-  // A member, and where it is; valid until the next change.
+  // The result of Find, which Set takes to avoid a second lookup. Valid until the next change.
   struct Member {
     std::string_view name;
     std::optional<double> score;  // nullopt: it is not in the set

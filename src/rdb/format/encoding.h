@@ -15,9 +15,9 @@ namespace kiwi::rdb {
 
 // --- reading ---
 
-// An Input belongs to one thread. Its methods return false if the bytes are malformed or truncated;
-// status() then gives the reason, and reading must stop. Memory grows with the bytes that have
-// arrived, never with a length that they claim.
+// Reads RDB primitives from memory or from a stream of chunks. Not thread-safe. The methods return false if the
+// bytes are malformed or truncated; status() then gives the reason, and reading must stop. Memory is allocated only
+// for bytes that have arrived, never for a length that the input claims.
 class Input {
  public:
   static constexpr uint64_t kStringBytesMax = uint64_t{1} << 30;
@@ -32,7 +32,7 @@ class Input {
 
   // Appends `size` bytes to *out, or skips them if `out` is null.
   bool ReadBytes(uint64_t size, std::string* out);
-  // Reads a little-endian number or a code.
+  // Reads a little-endian number, or an enum such as TypeCode.
   template <typename T>
   bool ReadFixed(T* value) {
     return ReadNumber<T, GetFixed<T>>(value);
@@ -87,7 +87,7 @@ class Input {
 
 // Appends a length, or any other unsigned number, in 1 to 9 bytes.
 void PutLength(std::string* out, uint64_t n);
-// Appends a string without compression. The digits of a 32-bit integer become that integer.
+// Appends a string without compression. A string that spells a 32-bit integer is stored in integer form.
 void PutString(std::string* out, std::string_view bytes);
 
 // --- payloads ---
@@ -98,7 +98,7 @@ void PutString(std::string* out, std::string_view bytes);
 std::string SealPayload(std::string body);
 // Returns a view of the body, or nullopt if the version is too new or the checksum is wrong.
 std::optional<std::string_view> OpenPayload(std::string_view payload);
-// Returns the version that a server must know to restore a payload, which OpenPayload has accepted.
+// Returns the RDB version that a server must support to restore `payload`. OpenPayload must have accepted it.
 uint16_t PayloadVersion(std::string_view payload);
 
 }  // namespace kiwi::rdb

@@ -149,7 +149,7 @@ class ValueParser {
     if (!in_.ReadLength(&metadata.length) || !Id(&metadata.last_id)) return false;
     metadata.entries_added = metadata.length;
     if (layout_.code >= TypeCode::kStream2) {
-      EntryId first_id;  // The leaves imply this ID.
+      EntryId first_id;  // Ignored, because the leaves give the first ID.
       if (!Id(&first_id) || !Id(&metadata.max_deleted_id)) return false;
       if (!in_.ReadLength(&metadata.entries_added)) return false;
     }
@@ -215,7 +215,8 @@ class ValueParser {
     return String(&message) && Id(&id) && visitor_.OnProducerRecord(producer_, message, id);
   }
 
-  // Kiwi has no arrays, so the parser only finds the end. An optional cursor precedes the elements.
+  // Skips a value of Redis's array type, which Kiwi does not support. The layout is a count, an optional cursor,
+  // and the elements.
   bool Array() {
     enum : uint8_t { kInteger = 1, kDouble = 2 };
     uint64_t count = 0;

@@ -14,7 +14,7 @@ namespace kiwi::rdb {
 
 enum class ValueKind : uint8_t { kString, kList, kSet, kZset, kHash, kStream, kModule, kArray };
 
-// Packing says how one string holds elements. With kNone, the string is one element.
+// How the elements of a collection are packed into one RDB string. With kNone, the string is a single element.
 enum class Packing : uint8_t { kNone, kListpack, kZiplist, kZipmap, kIntset, kUnknown };
 
 struct Layout {

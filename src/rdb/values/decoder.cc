@@ -86,7 +86,8 @@ class ElementDecoder final : public ValueVisitor {
 
  private:
   bool UnpackWithin(Packing packing, std::string_view block, std::vector<std::string>* elements) {
-    constexpr int64_t kElementBytes = 2 * kUnpackGrowthMax;  // Packed ones take 2 bytes or more.
+    // A packed element takes at least 2 bytes.
+    constexpr int64_t kElementBytes = 2 * kUnpackGrowthMax;
     if (static_cast<int64_t>(block.size()) * kUnpackGrowthMax > bytes_left_) {
       bytes_left_ = -1;
       return false;
@@ -217,14 +218,14 @@ class StreamDecoder final : public ValueVisitor {
   }
 
  private:
-  // A Delivery is a pending entry whose consumer is not known yet.
+  // A pending entry from the group's list. Its consumer is listed later in the payload.
   struct Delivery {
     keyspace::StreamId id;
     int64_t delivered_ms = 0;
     uint64_t deliveries = 0;
   };
 
-  // Returns null unless the id is pending and has been neither owned nor released so far.
+  // Returns the Delivery for `id`, or null if the id is not pending, or OnOwned or OnReleased has already taken it.
   const Delivery* FindUnassigned(keyspace::StreamId id) const {
     const auto found = std::ranges::lower_bound(pending_, id, {}, &Delivery::id);
     const bool listed = found != pending_.end() && found->id == id;
@@ -234,7 +235,7 @@ class StreamDecoder final : public ValueVisitor {
   keyspace::Stream& stream_;
   int64_t& bytes_left_;
   keyspace::StreamGroup group_;
-  std::vector<Delivery> pending_;  // The IDs ascend.
+  std::vector<Delivery> pending_;  // sorted by id
   keyspace::StreamConsumer* consumer_ = nullptr;
   keyspace::StreamProducers producers_;
 };
@@ -258,13 +259,14 @@ class SizeEstimator final : public ValueVisitor {
     return true;
   }
 
-  // A packed element takes at least two bytes. Lists stay packed in memory.
+  // Charges for the most elements that the block can hold, at two bytes each. Lists need no such charge, because
+  // they stay packed in memory.
   bool OnBlock(Packing /*packing*/, std::string_view /*block*/) override {
     if (kind_ != ValueKind::kList) bytes_ += string_bytes_ / 2 * kElementOverheadBytes;
     return true;
   }
 
-  // Everything after the leaves is charged by its encoded size, so parsing stops here.
+  // Estimates the rest of a stream (groups and producers) from its encoded size, and stops the parser.
   bool OnMetadata(const StreamMetadata& /*metadata*/) override {
     constexpr uint64_t kGroupGrowthMax = 32;
     bytes_ += unread_bytes_ * kGroupGrowthMax;
@@ -322,7 +324,7 @@ uint64_t RestoredBytesMax(std::string_view payload) {
   const Layout* const layout = ReadLayout(in);
   if (layout == nullptr) return kElementOverheadBytes;
   SizeEstimator estimator(layout->kind, in.rest().size());
-  ParseValue(*layout, in, estimator);  // A damaged value counts up to the damage.
+  ParseValue(*layout, in, estimator);  // A damaged value is measured up to the error.
   return estimator.bytes();
 }
 

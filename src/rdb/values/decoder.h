@@ -29,7 +29,7 @@ struct DecodedValue {
 // returns false as soon as *bytes_left is negative.
 bool DecodeValue(std::string_view body, DecodedValue* value, int64_t* bytes_left = nullptr);
 
-// Unpacking makes a block at most this many times larger.
+// Unpacking the elements of a packed block, such as a listpack, multiplies its memory by at most this factor.
 inline constexpr int64_t kUnpackGrowthMax = 16;
 
 // Returns a bound on the bytes that the value of a payload takes once it is stored. The payload is

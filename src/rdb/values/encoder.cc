@@ -169,7 +169,7 @@ std::string EncodeList(const ElementCursor& cursor) {
 
 std::string EncodeString(std::string_view bytes) {
   std::string out;
-  out.reserve(bytes.size() + 32);  // The header and a footer fit without another copy.
+  out.reserve(bytes.size() + 32);  // room for the header and the DUMP footer
   PutFixed(&out, TypeCode::kString);
   PutString(&out, bytes);
   return out;

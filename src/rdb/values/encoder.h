@@ -13,8 +13,8 @@
 
 namespace kiwi::rdb {
 
-// Who receives an encoded value. A replica may be as old as Redis 7.0, so its streams omit the consumers'
-// active times and the state of XADD IDMP.
+// The recipient of an encoded value, which limits the RDB types that may be used. A replica may be as old as Redis
+// 7.0, so streams for replicas omit the consumers' active times and the state of XADD IDMP.
 enum class Audience : uint8_t { kClient, kReplica };
 
 // Encodes a value whose stripe the caller holds. `access` converts its times to Unix times.
@@ -25,13 +25,13 @@ std::string EncodeValue(const keyspace::Object& object, const keyspace::AccessCo
 std::string EncodeString(std::string_view bytes);
 std::string EncodeStream(const keyspace::Stream& stream, const keyspace::AccessContext& access,
                          Audience audience = Audience::kClient);
-// `cursor` must cover EncodedRange(type) of a list, a set, a sorted set or a hash.
+// Encodes a list, set, sorted set or hash. `cursor` must have been opened with EncodedRange(type).
 std::string EncodeCollection(keyspace::Type type, const keyspace::ElementCursor& cursor,
                              const keyspace::AccessContext& access);
 // Returns the range of all elements, in the order in which Redis writes them.
 keyspace::ElementRange EncodedRange(keyspace::Type type);
 
-// Returns one record for each function library.
+// Returns all function libraries, each as an RDB record with Opcode::kFunction.
 std::string EncodeFunctions(keyspace::Keyspace& keyspace);
 
 // Returns the DUMP payload of a key whose stripe the caller holds, or "" if the key does not exist.

@@ -1,5 +1,5 @@
-// Writes an RDB file, version 10, which redis-server 7.0 and its tools load. Hashes with expiring fields
-// need version 80 of Valkey 9.
+// Writes an RDB file of version 10, which redis-server 7.0 and its tools can load. If any hash has expiring fields,
+// the file has Valkey 9's version 80 instead.
 #pragma once
 
 #include <cstdint>

@@ -65,7 +65,7 @@ bool UpdateCipher(EVP_CIPHER_CTX* context, std::string_view in, char* out) {
   return true;
 }
 
-// Runs GCM over one record, up to its tag. The context keeps its key schedule.
+// Encrypts or decrypts one record with `number` as its nonce, keeping the context's key. The caller handles the tag.
 bool CryptRecord(EVP_CIPHER_CTX* context, uint64_t number, std::string_view associated,
                  std::string_view in, char* out) {
   std::array<unsigned char, 12> nonce{};

@@ -44,7 +44,8 @@ struct SecretKey {
 };
 
 struct MasterKey {
-  // Reads 64 hexadecimal digits. Returns kConfig for any other text, without quoting it.
+  // Parses 64 hexadecimal digits. Returns kConfig for any other text, which the message does not quote because it is
+  // secret.
   static Result<MasterKey> Parse(std::string_view hex);
   // Returns the data key in `wrapped`. Returns kCorruption if those bytes were changed.
   Result<SecretKey> Unwrap(std::string_view wrapped) const;
@@ -65,12 +66,12 @@ class Sealer {
   static Result<std::unique_ptr<Sealer>> Create(const MasterKey& master);
 
   KeyId master_id() const { return master_id_; }
-  // A reader needs the wrapped key and the number of each record.
+  // To decrypt a record, a reader needs wrapped_key(), and the value of next_number() before that record's Seal.
   std::string_view wrapped_key() const { return wrapped_key_; }
   uint64_t next_number() const { return next_number_; }
 
   // Appends the ciphertext and its tag to `out`. The tag also covers `associated`, which is not stored. Every call
-  // uses up a number, even if it fails.
+  // increments next_number(), even if it fails.
   Status Seal(std::string_view associated, std::string_view plain, std::string* out);
 
  private:

@@ -20,10 +20,10 @@ Result<std::string> DrawMasterKey();
 // Holds a lock against other editors for its lifetime. Not thread-safe.
 class KeyFile {
  public:
-  // A missing file has no keys. Returns kConfig if the file or that of the retired keys is unreadable or invalid.
+  // A missing file has no keys. Returns kConfig if the key file or its ".retired" file is unreadable or invalid.
   static Result<KeyFile> Open(const std::string& path);
 
-  // Both return distinct ids, in the order of their file.
+  // Return the ids of the active and of the retired keys, in file order and without duplicates.
   std::vector<KeyId> ids() const;
   std::vector<KeyId> retired_ids() const;
   // Returns one line of key text for each id in `wanted` that the file has, in the order of `wanted`.

@@ -27,7 +27,7 @@ struct KeySource {
   int64_t timeout_ms = 10'000;
 
   bool empty() const { return file.empty() && command.empty(); }
-  // Returns a phrase for messages. It does not show the command, which may contain credentials.
+  // Describes the source for error messages. Does not show the command, which may contain credentials.
   std::string Describe() const;
   // Returns the key text. Waits at most timeout_ms for a command or a pipe, and gives up soon after another thread
   // sets *cancelled. All errors are kConfig.
@@ -47,7 +47,7 @@ Result<std::vector<ListedKey>> ListKeys(std::string_view text);
 // Thread-safe.
 class Keyring {
  public:
-  // Returns a keyring that has only "none".
+  // Returns a keyring without encryption: its only key is "none".
   static std::shared_ptr<Keyring> Plain();
   // Parses the text of a key file, which must have at least one key.
   static Result<std::shared_ptr<Keyring>> Parse(std::string_view text);
@@ -68,14 +68,14 @@ class Keyring {
 
   // Returns kConfig, with advice for the operator, unless the keyring has all of these keys.
   Status CheckHas(const std::vector<KeyId>& needed) const;
-  // Replaces the keys with those of `other`, but retains the old keys in `kept`. Existing sealers and unwrapped
-  // data keys remain valid. Calls must not overlap.
+  // Replaces the keys with those of `other`, but retains the old keys whose ids are in `kept`. Existing sealers and
+  // unwrapped data keys remain valid. Calls must not overlap.
   void Replace(const Keyring& other, const std::vector<KeyId>& kept = {}) KIWI_EXCLUDES(mu_);
 
   // Returns a sealer under the current key, or null if that is "none".
   Result<std::unique_ptr<Sealer>> NewSealer() const KIWI_EXCLUDES(mu_);
-  // Returns the data key in Sealer::wrapped_key. Returns kConfig if its master key is missing, and kCorruption if
-  // the bytes were changed.
+  // Decrypts a Sealer::wrapped_key(), and returns the data key. Returns kConfig if its master key is missing, and
+  // kCorruption if the bytes were changed.
   Result<SecretKey> Unwrap(std::string_view wrapped) const KIWI_EXCLUDES(mu_);
 
  private:

@@ -19,7 +19,7 @@ constexpr size_t kWrappedKeyOffset = kSealedMagic.size() + sizeof(kSealedVersion
 constexpr size_t kBindingOffset = kWrappedKeyOffset + kWrappedKeyBytes;
 constexpr size_t kSealedHeaderBytes =
     kBindingOffset + sizeof(FileRole) + sizeof(uint64_t) + kCrcBytes;
-// Every piece has this size except the last, which is shorter. That makes truncation detectable.
+// A file is encrypted in pieces of this size. The last piece is always shorter, which makes truncation detectable.
 constexpr size_t kPiecePlainBytes = 8 << 10;
 constexpr size_t kPieceStoredBytes = kPiecePlainBytes + kTagBytes + kCrcBytes;
 constexpr char kTextName[] = "text";
@@ -66,7 +66,7 @@ Status CheckBinding(std::string_view header, const Binding& wanted) {
           "the encrypted file belongs to another node or cluster: it was swapped"};
 }
 
-// The file must have a header.
+// Returns the number of the file's last piece. The file must have a complete header.
 uint64_t LastPiece(const FileReader& file) {
   return (file.size() - kSealedHeaderBytes) / kPieceStoredBytes;
 }
@@ -149,7 +149,7 @@ class SealedReader final : public FileReader {
   SealedReader(std::unique_ptr<FileReader> file, std::string header, const SecretKey& key)
       : file_(std::move(file)), header_(std::move(header)), key_(key) {}
 
-  // Authenticates the last piece, and with it the size. Call this first.
+  // Sets size_ by decrypting the last piece, which also detects truncation. Call this before any other method.
   Status ReadSize() {
     const uint64_t last = LastPiece(*file_);
     KIWI_ASSIGN_OR_RETURN(const std::string plain, ReadPieces(last, last));
@@ -238,7 +238,7 @@ class SealedFiles final : public Files {
   const Binding binding_;
 };
 
-// Writes `bytes` through one view of some files, and reads them back through another.
+// Writes `bytes` to `in`, and reads them back from `out`. Both are the same files, but only one applies encryption.
 Result<std::string> PassText(std::string_view bytes, Files& in, const Files& out) {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<FileWriter> writer, in.Create(kTextName));
   KIWI_RETURN_IF_ERROR(writer->Append(bytes));

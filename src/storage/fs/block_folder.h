@@ -1,7 +1,7 @@
-// Files of fixed size that are overwritten in place, block by block: for a log whose writes must
-// become durable quickly. Their blocks were written before, so a write changes no metadata of the
-// file system. Where the file system supports direct I/O, a durable write is one system call
-// (O_DIRECT with O_DSYNC); elsewhere it is a write and an fdatasync.
+// Files of fixed size that are overwritten in place, block by block: for a log whose writes must become durable
+// quickly. A file's disk blocks are allocated and written in advance, so a write changes no metadata of the file
+// system. Where the file system supports direct I/O, a durable write is one pwrite (O_DIRECT with O_DSYNC);
+// elsewhere it is a write and an fdatasync.
 #pragma once
 
 #include <cstddef>
@@ -24,13 +24,13 @@ constexpr uint64_t RoundUpToBlock(uint64_t bytes) {
   return (bytes + kBlockBytes - 1) / kBlockBytes * kBlockBytes;
 }
 
-// Memory for whole blocks.
+// A buffer whose address and size are multiples of kBlockBytes, as direct I/O requires.
 class BlockBuffer {
  public:
   char* data() { return bytes_.get(); }
   const char* data() const { return bytes_.get(); }
   size_t size() const { return size_; }
-  // Replaces the memory by at least this much. Keeps the first `kept` bytes; the rest is undefined.
+  // Reallocates the buffer with at least `size` bytes. Keeps the first `kept` bytes; the rest is undefined.
   void Resize(size_t size, size_t kept);
 
  private:
@@ -71,7 +71,7 @@ class BlockFolder {
   virtual Result<std::unique_ptr<BlockFile>> Create(const std::string& name, uint64_t size,
                                                     Blocks blocks) = 0;
   virtual Result<std::unique_ptr<BlockFile>> Open(const std::string& name) const = 0;
-  // Not durable: the file may be there again after a crash.
+  // The removal is not durable: the file may reappear after a crash.
   virtual Status Remove(const std::string& name) = 0;
   // Describes how writes become durable, for log messages.
   virtual std::string_view SyncMethod() const = 0;

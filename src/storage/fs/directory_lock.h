@@ -13,7 +13,7 @@ namespace kiwi::storage {
 // own locks come too late, because Kiwi checks and repairs their files before it opens them.
 class DirectoryLock {
  public:
-  // kBusy names the process that holds the lock.
+  // Returns kBusy, with the holder's process id in the message, if the directory is locked already.
   static Result<std::unique_ptr<DirectoryLock>> Take(const std::string& directory);
   // Takes a shared lock, which excludes writers, without changing the directory. Returns null if
   // the directory has no lock file, as in a copy.
@@ -44,7 +44,8 @@ class FolderWatch {
   std::string folder_;
   std::string lock_file_;
   uint64_t device_ = 0;
-  uint64_t inode_ = 0;  // The lock file's, which also detects an emptied folder. 0 if not watched.
+  // Inode of the lock file, so that an emptied folder is detected too. 0 if the folder is not watched.
+  uint64_t inode_ = 0;
 };
 
 }  // namespace kiwi::storage

@@ -260,7 +260,7 @@ class FaultInjectionFs::Node {
     return WriteReal(synced_size_);
   }
 
-  // Effect of a failed sync: the bytes can be read, but never become durable.
+  // Simulates a failed sync: the unsynced bytes can still be read, but never become durable.
   void Lose() {
     lost_until_ = size();
     for (auto& [offset, sector] : changed_) sector.lost = true;
@@ -348,7 +348,7 @@ class FaultInjectionFs::Node {
   std::string tail_;          // bytes after real_size_
   uint64_t synced_size_ = 0;  // above real_size_ while the name is not durable
   uint64_t lost_until_ = 0;
-  std::map<uint64_t, Sector> changed_;  // overwritten and not yet real, by offset
+  std::map<uint64_t, Sector> changed_;  // overwritten but not yet in the real file, by offset
 };
 
 uint64_t FaultInjectionFs::session() const {

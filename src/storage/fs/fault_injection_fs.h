@@ -7,10 +7,10 @@
 //   - Creating, renaming or deleting a file happens only in memory until its directory is synced.
 //     Then the operations are applied to the real directory, in order.
 //
-// So the real directory always contains exactly what would survive a power failure. Killing the
-// process loses all unsynced data, and Crash() does the same within the process. The real files are
-// never fsynced. Outside tests, it serves only as an in-memory overlay: with lying syncs it writes
-// nothing, which lets an engine open on a full disk (managed_backend.h).
+// So the real directory always contains exactly what would survive a power failure. Killing the process loses all
+// unsynced data, and Crash() does the same within the process. The real files are never fsynced. Outside tests, this
+// class serves only as an in-memory overlay: with LieAboutAllSyncs it writes nothing, which lets an engine open on a
+// full disk (managed_backend.h).
 //
 // A failed sync loses its data permanently, as on Linux: a later sync of that file succeeds, and
 // leaves zeros or the old contents in their place. New directories are created at once.
@@ -57,7 +57,7 @@ class FileFaults {
   void LimitSpace(uint64_t bytes_left);
   void UnlimitSpace();
   void SlowSyncs(std::chrono::milliseconds delay);
-  // Flips one bit in one of `one_in` reads.
+  // Makes each read flip one bit with a probability of 1 / `one_in`.
   void FlipReadBits(uint64_t one_in);
   void Clear();
 
@@ -68,9 +68,9 @@ class FileFaults {
 
   uint64_t syncs() const;  // all requested syncs, whatever their result
 
-  // Used by the FaultInjectionFs. Sleeps if syncs are slow.
+  // Returns the outcome of the next sync of `path`, for the FaultInjectionFs. Sleeps first if SlowSyncs is set.
   SyncOutcome BeforeSync(std::string_view path);
-  // Returns how many of these bytes still fit.
+  // Returns how many of `bytes` still fit under LimitSpace, and counts them as used.
   uint64_t TakeSpace(uint64_t bytes);
   void AfterRead(std::string_view path, char* bytes, size_t size);
 
@@ -114,8 +114,8 @@ class FaultInjectionFs {
   // errors from now on; see session().
   void Crash(Tails tails = Tails::kDrop);
 
-  // Changes with each Crash. An adapter reads it once and passes it to every call, so that calls
-  // from before a crash fail.
+  // Returns a number that changes with each Crash. Users read it once and pass it to every call, so that objects from
+  // before a crash get errors.
   uint64_t session() const;
 
   class Node;

@@ -11,7 +11,7 @@ namespace kiwi::storage {
 namespace {
 
 constexpr size_t kCrcOffset = kSectorBytes - sizeof(uint32_t);
-// A larger buffer is freed after its write.
+// A SectorWriter frees its buffer after a write if it has grown beyond this size.
 constexpr size_t kBufferBytesKept = size_t{4} << 20;
 constexpr size_t kBufferBytesMin = size_t{64} << 10;
 
@@ -71,7 +71,7 @@ void SectorWriter::Append(std::string_view bytes) {
 Status SectorWriter::Write(bool sync) {
   const uint64_t written = written_.load(std::memory_order_relaxed);
   if (position_ == written) return sync ? Sync() : Status();
-  // Pad the last block with zeros, and seal the sectors that changed.
+  // Pad the last block with zeros, and add the mark and checksum to each sector that changed.
   const uint64_t end = FileOffset(position_) - buffer_begin_;
   const uint64_t size = RoundUpToBlock(end);
   std::memset(buffer_.data() + end, 0, size - end);
@@ -148,7 +148,7 @@ Result<SectorReader::Found> SectorReader::Read(uint64_t position, uint64_t bytes
     }
     if (!intact || mark != mark_) {
       if (found == Found::kAll) failed_offset_ = offset;
-      found = Found::kPart;  // damage may follow
+      found = Found::kPart;  // Keep scanning: a later sector may be damaged.
     }
     const uint64_t part = std::min<uint64_t>(bytes, kSectorContentBytes - at);
     if (found == Found::kAll) out->append(sector + at, part);

@@ -29,7 +29,7 @@ inline constexpr size_t kBlockContentBytes = kBlockBytes / kSectorBytes * kSecto
 constexpr uint64_t FileOffset(uint64_t position) {
   return position / kSectorContentBytes * kSectorBytes + position % kSectorContentBytes;
 }
-// Bytes of the stream that fit in a file of this size, and the reverse.
+// ContentBytes returns how many bytes of the stream fit in a file. FileBytes returns the file size that a stream needs.
 constexpr uint64_t ContentBytes(uint64_t file_bytes) {
   return file_bytes / kSectorBytes * kSectorContentBytes;
 }
@@ -70,7 +70,7 @@ class SectorWriter {
   const std::shared_ptr<BlockFile> file_;
   const uint32_t mark_;
   BlockBuffer buffer_;         // begins with the block in which the last write ended
-  uint64_t buffer_begin_ = 0;  // its offset in the file
+  uint64_t buffer_begin_ = 0;  // file offset of buffer_
   uint64_t position_ = 0;
   std::atomic<uint64_t> written_{0};
   std::atomic<uint64_t> durable_{0};

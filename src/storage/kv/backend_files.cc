@@ -47,7 +47,7 @@ class FileDatabase : public std::enable_shared_from_this<FileDatabase> {
   FileDatabase(const FileDatabase&) = delete;
   FileDatabase& operator=(const FileDatabase&) = delete;
 
-  // Call this once, after Create.
+  // Returns the file's only writer. Call it once, after Create.
   std::unique_ptr<FileWriter> NewWriter();
   // The reader sees the bytes that were synced before this call.
   std::unique_ptr<FileReader> NewReader();
@@ -70,7 +70,8 @@ class FileDatabase : public std::enable_shared_from_this<FileDatabase> {
 
 constexpr size_t kFileRowBytes = 128 << 10;
 constexpr uint64_t kUnsyncedRowsMax = 16;
-// Sorts after all rows. So keys arrive in order, and the engine never has to merge tables.
+// Key of the file's size, which is written last. It sorts after all row keys, so keys arrive in order and the engine
+// never has to merge tables.
 constexpr std::string_view kFileSizeKey = "size";
 
 std::string FileRowKey(uint64_t number) {
@@ -337,9 +338,8 @@ class BackendFiles final : public Files {
     return links_->Replace(kUnfinishedLinkName, name);
   }
 
-  // Removes the databases that no link names, such as those left by a crash. The links must be
-  // durable. This is not done on opening, where a damaged link would cause its intact database to
-  // be deleted.
+  // Removes the databases that no link names, such as those left by a crash. The links must be durable.
+  // OpenBackendFiles does not call this, because there a damaged link would cause its intact database to be deleted.
   void RemoveUnlinked() KIWI_REQUIRES(change_mu_) {
     std::set<std::string> unlinked;
     for (std::string& name : NamesIn(options_.path)) {

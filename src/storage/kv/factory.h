@@ -14,7 +14,7 @@ namespace kiwi::storage {
 // contract test all read the list in Backends().
 struct BackendKind {
   std::string_view name;
-  // The directory in BackendOptions exists when it is called.
+  // Opens the backend. If on_disk is set, OpenBackend has already created options.path.
   Result<std::unique_ptr<Backend>> (*open)(const BackendOptions& options);
   bool on_disk = true;   // false: stores nothing, and needs no directory
   bool fault_fs = true;  // works on a FaultInjectionFs, so that faults can be injected

@@ -1,5 +1,5 @@
-// Remembers the first failed write or sync of a backend, so that no later write is acknowledged as
-// though it had not happened. Thread-safe; ok() costs one atomic load.
+// Remembers the first failed write or sync of a backend, so that all later writes can be refused. Thread-safe; ok()
+// costs one atomic load.
 #pragma once
 
 #include <atomic>
@@ -19,7 +19,7 @@ class FailureLatch {
     return first_;
   }
 
-  // Returns the status unchanged. An error closes the latch.
+  // Returns `status` unchanged. If it is the first error, Get() returns that error until Reset().
   Status Record(Status status) {
     if (status.ok()) return status;
     MutexLock lock(mu_);

@@ -233,7 +233,7 @@ void ManifestSummary::Take(std::string_view record) {
       case kMaxColumnFamily:
         more = GetVarint(&record, &number);
         break;
-      // Fields of variable shape, such as tables, come last and are not needed.
+      // Stop at an unknown field that cannot be skipped. Such fields, for example tables, come last and are not needed.
       default:
         more = (tag & kSafeToIgnore) != 0 && GetLengthPrefixed(&record, &text);
     }
@@ -314,9 +314,9 @@ Result<bool> CheckWals(const DiskFiles& files, const std::vector<std::string>& n
   std::map<uint64_t, std::string> wals;
   for (const std::string& name : names) {
     const uint64_t number = WalNumber(name);
-    // A crash can bring back an obsolete log in any condition. The engines do not read it.
+    // Skip obsolete logs, as the engines do. A crash can bring a deleted one back in any condition.
     if (number < manifest.log_number) continue;
-    // An empty log does not count as the last one.
+    // Skip empty logs, so that the last log with data is the one that may have a torn tail.
     KIWI_ASSIGN_OR_RETURN(const uint64_t size, files.Size(name));
     if (size > 0) wals.emplace(number, name);
   }
@@ -342,7 +342,8 @@ Status CheckDatabase(const DiskFiles& files, const std::vector<std::string>& nam
   KIWI_ASSIGN_OR_RETURN(const std::string bytes, files.Read(current));
   const LogScan scan =
       ScanLog(bytes, std::string::npos, [&](std::string_view record) { summary->Take(record); });
-  // Cut the MANIFEST at a gap if the logs hold all writes since the earlier edits. The engine checks the tables.
+  // Truncate the MANIFEST before an unwritten sector if the write-ahead logs hold all writes since the remaining edits.
+  // The engine itself checks that the tables exist.
   if (scan.gap && scan.valid_end != 0) {
     const Result<bool> logged = CheckWals(files, wals, *summary);
     if (logged.ok() && *logged) return files.Cut(current, scan.valid_end);

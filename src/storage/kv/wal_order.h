@@ -4,9 +4,9 @@
 // the old one is only in memory. With this order, all log files but the last must be complete when
 // a database is opened. The cost is one sync per memtable.
 //
-// Within the last file, a power failure may keep any pages that were not synced. So the first write
-// after a sync carries a sync note, which says how much of the file was durable. A gap that a note
-// covers is damage; any other gap is a torn write (recovery_check.h). A clean close writes a last note.
+// Within the last file, a power failure may keep any pages that were not synced. So the first write after a sync
+// carries a sync note, which says how much of the file was durable. Zeroed sectors within that part are damage; later
+// ones are a torn write (recovery_check.h). A clean close writes a last note.
 #pragma once
 
 #include <atomic>
@@ -23,7 +23,7 @@ namespace kiwi::storage {
 inline bool IsWalPath(std::string_view path) { return path.ends_with(".log"); }
 // Returns the number in the name of a log file.
 uint64_t WalNumber(std::string_view path);
-// Returns how many bytes of the log file `number` were durable, by the sync notes in `bytes`.
+// Returns how many bytes of write-ahead log `number` were durable, according to the sync notes in its contents `bytes`.
 uint64_t NotedSyncedBytes(uint64_t number, std::string_view bytes);
 
 // One object per database. Thread-safe.
@@ -39,7 +39,7 @@ class WalOrder {
 
     void Appended(uint64_t bytes) { size_ += bytes; }
     uint64_t size() const { return size_; }
-    // The first `bytes` bytes are durable.
+    // Records that the first `bytes` bytes are durable.
     void Synced(uint64_t bytes) { synced_ = bytes; }
 
    private:
@@ -55,7 +55,7 @@ class WalOrder {
     MutexLock lock(mu_);
     open_.insert(file);
   }
-  // Waits until no thread is syncing the file.
+  // Unregisters the file, after waiting for a running SyncOpen.
   void Remove(File* file) {
     MutexLock lock(mu_);
     open_.erase(file);
@@ -68,8 +68,8 @@ class WalOrder {
     }
     return {};
   }
-  // Returns bytes that the engine must put into its log with the next write, or an empty string if
-  // nothing was synced since the last call. As a key, a note sorts before all printable ones.
+  // Returns a sync note that the engine must put into its write-ahead log with the next write, or an empty string if
+  // nothing was synced since the last call. Used as a key, a note sorts before all printable keys.
   std::string TakeSyncNote();
 
  private:

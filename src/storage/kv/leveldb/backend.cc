@@ -82,11 +82,11 @@ enum EditTag : uint8_t {
   kPrevLogNumber = 9,
 };
 
-// Maps each table that an edit names to whether the database still needs it.
+// Maps each table file named in the MANIFEST to whether the database still needs it.
 using NamedTables = std::map<std::string, bool>;
 
-// Consumes one field of a version edit. Returns false if it is malformed. Sets `complete` at a
-// field without which LevelDB refuses the MANIFEST.
+// Consumes one field of a version edit. Returns false if it is malformed. Sets *complete at the field kNextFileNumber,
+// without which LevelDB refuses the MANIFEST.
 bool TakeEditField(std::string_view* edit, NamedTables* tables, bool* complete) {
   uint64_t tag = 0;
   uint64_t number = 0;
@@ -138,7 +138,7 @@ std::vector<std::string> FindLeftoverTables(const DiskFiles& files) {
   for (const auto& [name, needed] : tables) {
     if (needed && std::ranges::find(*names, name) == names->end()) return {};
   }
-  // A deleted table stays, because the edit that deletes it may not be durable.
+  // Keep a table that the MANIFEST lists as deleted, because the edit that deletes it may not be durable.
   std::vector<std::string> leftovers;
   for (const std::string& name : *names) {
     if (name.ends_with(".ldb") && !tables.contains(name)) leftovers.push_back(name);
@@ -192,7 +192,8 @@ class LevelBatch final : public WriteBatch {
   bool has_ranges() const { return !ranges_.empty(); }
   leveldb::WriteBatch* simple() { return &segments_.front(); }
 
-  // Builds the native batch. No other write may happen until it is written.
+  // Builds a LevelDB batch in *out, with each range replaced by deletions of its keys. No other write may happen until
+  // that batch is written.
   Status Expand(leveldb::DB* db, leveldb::WriteBatch* out) const {
     leveldb::ReadOptions read;
     read.verify_checksums = true;
@@ -212,8 +213,8 @@ class LevelBatch final : public WriteBatch {
   }
 
  private:
-  // Deletes the keys that the segments up to `last` put into the range, which are not in the
-  // database yet.
+  // Adds deletions for the keys in `range` that segments_[0] to segments_[last] put. Expand's iterator misses them,
+  // because they are not in the database yet.
   void DeletePutKeys(const Range& range, size_t last, leveldb::WriteBatch* out) const {
     struct Collector final : public leveldb::WriteBatch::Handler {
       void Put(const Slice& key, const Slice&) override {
@@ -265,7 +266,7 @@ class LateCompactionEnv final : public leveldb::EnvWrapper {
 
   void Schedule(void (*work)(void*), void* argument) override {
     MutexLock lock(mu_);
-    // All work runs on one thread, in order.
+    // During CompactAll, delay the work by queuing a pause before it. LevelDB runs all work on one thread, in order.
     if (manual_ > 0) EnvWrapper::Schedule(Pause, nullptr);
     if (!holding_) return EnvWrapper::Schedule(work, argument);
     held_ = work;  // LevelDB schedules one piece of work at a time.
@@ -342,7 +343,7 @@ class LevelCursor {
         view_(std::make_unique<View>(views)),
         it_(db->NewIterator(options)) {}
 
-  // LevelDB's iterator would skip a damaged block and only record the error.
+  // Also checks the status, because LevelDB's iterator skips a damaged block and only records the error.
   bool Valid() const { return it_->Valid() && it_->status().ok(); }
   void SeekToFirst() { it_->SeekToFirst(); }
   void Seek(std::string_view target) { it_->Seek(S(target)); }
@@ -398,10 +399,11 @@ class LevelEngine final : public DiskEngine {
     return WriteNative(true, &empty);
   }
 
-  // LevelDB flushes its memtable at the start of every manual compaction, so compacting an empty
-  // range is a flush. An error shows only at the next write.
+  // LevelDB flushes its memtable at the start of every manual compaction, so compacting an empty range is a flush.
+  // CompactRange returns no status, so an empty write fetches any error.
   Status Flush() override {
-    // The automatic compaction after a flush may not fit on the disk, and Compact needs less room.
+    // On a nearly full disk, call Compact instead. It needs less room than the automatic compaction that follows a
+    // flush.
     if (profile_ == Profile::kLog && !DiskFiles(resources_->path, fault_fs_).HasRoomForCopy())
       return Compact();
     resources_->env->ReleaseIfFlushWaits(db_.get());
@@ -453,8 +455,8 @@ class LevelEngine final : public DiskEngine {
   }
 
  private:
-  // Writes a sync note (wal_order.h) as the deletion of a key, because LevelDB logs only mutations. Checkpoints get
-  // no notes: such keys would make their tables overlap, and a checkpoint is valid only once it is
+  // Writes a pending sync note (wal_order.h), as the deletion of a key, because LevelDB logs only mutations. Databases
+  // of checkpoints get no notes: such keys would make their tables overlap, and a checkpoint is valid only once it is
   // fully flushed.
   Status WriteSyncNote() {
     const std::string note = profile_ == Profile::kLog ? resources_->wals.TakeSyncNote() : "";
@@ -465,7 +467,8 @@ class LevelEngine final : public DiskEngine {
     leveldb::WriteOptions native;
     native.sync = sync;
     const leveldb::Status s = db_->Write(native, batch);
-    // The next write flushes a full memtable. MemoryBytes includes the block cache, so this may trigger early.
+    // If the memtable is full, the next write flushes it, and must not wait for the deferred compaction. MemoryBytes
+    // includes the block cache, so this may trigger early.
     LateCompactionEnv& env = *resources_->env;
     if (env.holds_work() && MemoryBytes() >= memtable_bytes_) env.ReleaseIfFlushWaits(db_.get());
     return FromLevel(s);
@@ -485,9 +488,8 @@ class LevelEngine final : public DiskEngine {
   SharedMutex ranges_mu_;
 };
 
-// LevelDB's bytewise comparator, under the same name, but without shortened index keys. With those,
-// a search for an absent key could read the preceding block, which may hold an entry of hundreds of
-// megabytes.
+// LevelDB's bytewise comparator, under the same name, but without shortened index keys. With shortened keys, a search
+// for an absent key could read the preceding block, which may hold an entry of hundreds of megabytes.
 class PlainIndexKeys final : public leveldb::Comparator {
  public:
   int Compare(const leveldb::Slice& a, const leveldb::Slice& b) const override {
@@ -513,7 +515,7 @@ leveldb::Options NativeOptions(const BackendOptions& options, Resources* resourc
   return native;
 }
 
-// LevelDB would not notice that the log named by the MANIFEST is missing.
+// Returns kCorruption if the write-ahead log that the MANIFEST names is missing, which LevelDB would not notice.
 Status CheckLogIsThere(const std::string& path, const RecoveryCheck& check) {
   const std::string name = fmt::format("{:06}.log", check.manifest.log_number);
   if (check.manifest.log_number == 0 ||
@@ -525,7 +527,8 @@ Status CheckLogIsThere(const std::string& path, const RecoveryCheck& check) {
       fmt::format("{}/{} is missing: the file or the end of the MANIFEST was lost", path, name)};
 }
 
-// LevelDB removes leftover tables only after opening, but may need their space to open.
+// Removes the tables that a failed compaction has left. LevelDB does so only after opening, but may need their space to
+// open.
 void RemoveLeftoverTables(const BackendOptions& options, leveldb::Env* env) {
   const DiskFiles files(options.path, options.fault_fs);
   for (const std::string& name : FindLeftoverTables(files)) (void)env->RemoveFile(files.Path(name));
