@@ -21,7 +21,7 @@ void Erase(Nodes* nodes, NodeId id) { std::erase(*nodes, id); }
 
 Status Invalid(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
 
-// Applies one step to the incoming half. A node cannot be both voter and learner, so a demoted
+// Applies one step to `conf`, leaving voters_outgoing unchanged. A node cannot be both voter and learner, so a demoted
 // outgoing voter waits in learners_next until the joint configuration is left.
 void ApplyStep(const ConfChangeStep& step, Membership* conf) {
   switch (step.type) {
@@ -53,7 +53,8 @@ bool BeginsNewLog(const Membership& current, const Member& member) {
   return known != nullptr && known->incarnation != 0 && known->incarnation != member.incarnation;
 }
 
-// A member with a new log has lost its votes and acknowledgements, so it must return as a learner.
+// Checks that a step names each member record of `change`. A member with a new log (a new incarnation) has lost its
+// votes and acknowledgements, so its step must be kAddLearner.
 Status CheckRecords(const Membership& current, const ConfChange& change) {
   for (const Member& member : change.members) {
     const bool begins = BeginsNewLog(current, member);

@@ -37,7 +37,7 @@ void Core::AttachCommitted(Message* m) const {
   m->log_term = log_.TermAt(commit_).value_or(0);
 }
 
-// Acknowledges the committed entries. The leader counts them only if it has the last one.
+// Acknowledges this node's committed entries. The leader ignores the response if it lacks the last of them.
 void Core::AckCommitted(NodeId leader) {
   Message response;
   response.type = MessageType::kAppendResponse;
@@ -53,7 +53,8 @@ void Core::HandleDiverged(const Message& m) {
 
 // --- Leader ---
 
-// Returns true if this log is known to lack a follower's committed entry. Term 0 means unknown.
+// Returns true if this log is known to lack (index, term), a follower's committed entry. Returns false for term 0,
+// which means that the follower does not know the entry's term.
 bool Core::LacksEntry(LogIndex index, Term term) const {
   if (term == 0) return false;
   if (index > log_.LastIndex()) return true;
@@ -75,14 +76,15 @@ void Core::OnFollowerDiverged(Progress& pr, LogIndex index, Term term) {
   Send(std::move(m));
 }
 
-// Re-evaluated on every heartbeat response, so that a late message has no lasting effect.
+// Recomputes pr.diverged from a heartbeat response, so that a wrong value caused by a delayed message does not last.
+// Also notes whether the follower needs a snapshot.
 void Core::CheckDivergence(Progress& pr, const Message& response) {
   pr.diverged = false;
   const bool reported = response.reject && !log_.Matches(response.index, response.log_term);
   if (reported || LacksEntry(response.index, response.log_term)) {
     OnFollowerDiverged(pr, response.index, response.log_term);
   } else if (response.reject) {
-    pr.snapshot_from = 0;  // The follower would refuse a snapshot.
+    pr.snapshot_from = 0;  // A follower that considers itself diverged refuses snapshots.
   } else if (response.wants_snapshot && response.index <= log_.LastIndex()) {
     RequireSnapshot(pr, response.index + 1);
   }

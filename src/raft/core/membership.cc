@@ -36,7 +36,7 @@ Result<ProposeResult> Core::ProposeConfChange(const ConfChange& change) {
 }
 
 Result<Membership> Core::ApplyConfChange(const ConfChange& change) {
-  // A snapshot that includes the change was installed while the host was applying it.
+  // No change is pending if a snapshot that includes it was installed while the host was applying it.
   if (conf_entries_.empty() || conf_entries_.front() > handed_out_) return conf_;
   const LogIndex index = conf_entries_.front();
   conf_entries_.pop_front();
@@ -68,7 +68,7 @@ void Core::SetConf(Membership conf) {
   });
   conf_ = std::move(conf);
   conf_changed_ = true;
-  // The lease was granted by a quorum of the old configuration.
+  // Drop the lease, because a quorum of the old configuration granted it.
   lease_end_ = 0;
   sent_rounds_.clear();
   for (Progress& pr : progress_) pr.promise_end = 0;
@@ -96,7 +96,8 @@ void Core::RebuildProgress() {
     } else {
       next.emplace_back(node, log_.LastIndex() + 1, options_.max_inflight_messages,
                         options_.max_inflight_bytes);
-      next.back().recently_active = true;  // until the next quorum check
+      // A new member counts as active until the next quorum check.
+      next.back().recently_active = true;
     }
     next.back().learner = Contains(conf_.learners, node);
     if (node == id()) next.back().state = ProgressState::kReplicate;
@@ -128,9 +129,9 @@ void Core::MaybeAppendOwnChange() {
     AppendOwn(EntryType::kConfChange, Encoded({}));
 }
 
-// In a cluster of two voters, appends a no-op change after the voters have changed. A node's membership is at most one
-// change out of date, so once the no-op is applied, no node still uses the previous voters. Recovery from damage relies
-// on that (InEveryQuorum).
+// In a cluster of two voters, appends a no-op membership change after the voters have changed. A node's membership is
+// at most one change out of date, so once the no-op is applied, no node still uses the previous voters. InEveryQuorum
+// needs this guarantee.
 void Core::MaybeConfirmVoters() {
   if (HasTwoVoters(conf_) && conf_.voters_term != 0 && MayAppendChange())
     AppendOwn(EntryType::kConfChange, Encoded({.steps = {{ConfChangeType::kUpdate, id()}}}));
@@ -138,7 +139,8 @@ void Core::MaybeConfirmVoters() {
 
 bool Core::HasUnappliedCommittedChange() const {
   for (size_t i = 0; i < conf_entries_.size() && conf_entries_[i] <= commit_; ++i) {
-    if (conf_entries_[i] > conf_.index) return true;  // Earlier entries are replays.
+    // Changes up to conf_.index are already in conf_.
+    if (conf_entries_[i] > conf_.index) return true;
   }
   return false;
 }

@@ -55,6 +55,7 @@ struct Message {
   // kHeartbeatResponse: real time during which the follower will not help elect another leader.
   uint64_t promise_ms = 0;
   // kVote: part of a leadership transfer, so the old leader's lease does not block the vote.
+  // kAppendResponse: the follower requests a snapshot to replace its state (state_trust.cc).
   bool force = false;
   bool in_every_quorum = false;  // kVote, kPreVote: nothing can be committed without the candidate
   bool vote_lost = false;        // kRecovery: the node may have lost its term and vote
@@ -86,9 +87,8 @@ enum class ConfChangeTransition : uint8_t {
 struct ConfChange {
   ConfChangeTransition transition = ConfChangeTransition::kAuto;
   std::vector<ConfChangeStep> steps;  // empty: leave the joint configuration
-  // New records of nodes named by the steps. A record with a new incarnation means that the member
-  // has a new log. Only kAddLearner accepts it, also for a voter, and the leader then sends the
-  // whole log again.
+  // New records of the nodes named by the steps. A new incarnation in a record means that the member has a new log. Its
+  // step must then be kAddLearner, even for a voter, and the leader replicates to it from scratch.
   std::vector<Member> members;
 
   bool Valid() const;
@@ -96,7 +96,7 @@ struct ConfChange {
   bool operator==(const ConfChange&) const = default;
 };
 
-// Payload of a kConfChange entry (docs/formats.md). Decoding fails like DecodeMessage.
+// Encode and decode the payload of a kConfChange entry (docs/formats.md). Decoding has the errors of DecodeMessage.
 std::string EncodeConfChange(const ConfChange& change);
 Result<ConfChange> DecodeConfChange(std::string_view bytes);
 

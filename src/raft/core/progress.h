@@ -19,12 +19,13 @@ class Inflights {
   Inflights(size_t max_messages, uint64_t max_bytes)
       : max_messages_(max_messages), max_bytes_(max_bytes) {}
 
-  // One message may exceed the byte limit, so that an entry of any size can be sent.
+  // Returns true if no further append may be sent. A single append may exceed the byte limit, so that an entry of any
+  // size can be sent.
   bool Full() const {
     return appends_.size() >= max_messages_ || (bytes_ >= max_bytes_ && !appends_.empty());
   }
   void Add(LogIndex last, uint64_t bytes);
-  // Call when everything up to `index` has arrived.
+  // Forgets the appends up to `index`, which the follower has acknowledged.
   void FreeUpTo(LogIndex index);
   void FreeFirst();
   void Clear();
@@ -55,13 +56,12 @@ struct Progress {
   void BecomeReplicate();
   void BecomeSnapshot(LogIndex index);
 
-  // Returns true if match grew.
+  // Records that the follower has the log up to `index`. Returns true if `match` grew.
   bool OnAck(LogIndex index);
-  // The follower may have lost acknowledged entries. Its log now ends at `end` and must be compared
-  // again.
+  // Forgets the acknowledgements of a follower that may have lost entries, and probes from `end`, its new last index.
   void OnLost(LogIndex end);
-  // The follower rejected an append after index `rejected`, and suggests probing at `hint`. Returns
-  // false if the rejection is outdated.
+  // Moves `next` back after the follower has rejected the append that followed index `rejected`. `hint` is the index at
+  // which it suggests probing. Returns false, and does nothing, if the rejection is outdated.
   bool OnReject(LogIndex rejected, LogIndex hint);
   // Records an append with entries up to `last`. For an empty append, last == next - 1.
   void OnSend(LogIndex last, uint64_t bytes);
@@ -77,14 +77,15 @@ struct Progress {
   // The follower needs a snapshot that covers this index. 0: entries are enough.
   LogIndex snapshot_from = 0;
   bool diverged = false;  // Has committed entries that the leader lacks, so it gets no appends.
-  // The recovery with this nonce is answered once the entry at `barrier` is committed (recovery.cc). 0: none.
+  // The nonce of the follower's latest recovery request, and the index of the empty entry that the leader appended for
+  // it (Core::PassBarrier). 0: none.
   uint64_t recovery_nonce = 0;
   LogIndex barrier = 0;
   bool recently_active = false;  // answered since the last quorum check
   bool active_before = false;    // answered between the last two quorum checks
   bool learner = false;
   uint64_t acked_round = 0;  // latest heartbeat round that it answered
-  uint64_t promise_end = 0;  // The follower elects no other node before this tick of the leader.
+  uint64_t promise_end = 0;  // Leader's tick until which the follower stays out of elections.
   Inflights inflights;
 };
 

@@ -12,7 +12,7 @@ namespace kiwi::raft {
 uint64_t MajorityValue(std::span<const NodeId> voters, FunctionRef<uint64_t(NodeId)> value) {
   if (voters.empty()) return std::numeric_limits<uint64_t>::max();
   if (voters.size() == 1) return value(voters[0]);
-  // Nearly every cluster fits on the stack.
+  // Avoid a heap allocation for all but very large clusters.
   std::array<uint64_t, 16> small;
   std::vector<uint64_t> large;
   std::span<uint64_t> values(small.data(), std::min(small.size(), voters.size()));

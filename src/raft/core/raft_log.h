@@ -9,10 +9,9 @@
 // (commit may also be below persisted. Entries are applied only if they are both committed and
 // persisted.)
 //
-// Persistence is asynchronous and numbered: TakeUnpersisted() returns a batch, and
-// OnPersisted(number) confirms this batch and all before it. If entries are replaced meanwhile, the
-// outstanding batches are shortened to what they still prove. So a late confirmation of old entries
-// never acknowledges the new ones, even if they are equal (ABA).
+// Persistence is asynchronous and numbered: TakeUnpersisted() returns a batch, and OnPersisted(number) confirms this
+// batch and all before it. If entries are replaced meanwhile, each outstanding batch is cut back to the entries that
+// remain. So a late confirmation of old entries never acknowledges their replacements (the ABA problem).
 #pragma once
 
 #include <optional>
@@ -27,8 +26,8 @@ namespace kiwi::raft {
 
 class RaftLog {
  public:
-  // `storage` must outlive the log, which starts where the storage ends. The tail keeps at most
-  // this many durable entries and bytes in memory.
+  // `storage` must outlive the log. The in-memory tail begins after the last stored entry. The two limits bound the
+  // durable entries that the tail keeps.
   RaftLog(const LogReader* storage, uint64_t max_tail_bytes, size_t max_tail_entries);
 
   LogIndex FirstIndex() const;

@@ -53,7 +53,8 @@ Result<uint64_t> Core::ReadIndex() {
 }
 
 void Core::AddRead(PendingRead read) {
-  // Before its first commit a leader does not know what its predecessors have committed.
+  // Defer the read until this term commits an entry. Before that, commit_ may lack entries that earlier leaders
+  // committed.
   if (!committed_in_term_ && !KIWI_MUTANT(kReadBeforeFirstCommit)) {
     early_reads_.push_back(read);
     return;
@@ -118,7 +119,7 @@ void Core::OnRoundAnswered() {
 // Keeps this node out of elections for one election timeout. Returns the milliseconds on which the leader may rely.
 uint64_t Core::Promise() {
   const auto ticks = static_cast<uint64_t>(options_.election_ticks);
-  promise_end_ = std::max(promise_end_, now_ + ticks + 1);  // The first tick may follow at once.
+  promise_end_ = std::max(promise_end_, now_ + ticks + 1);  // +1: the next tick may be imminent.
   return std::min(ticks * ShortestTickUs(options_) / 1000, kPromiseMsMax);
 }
 
@@ -132,7 +133,8 @@ void Core::KeepForgottenPromise() {
 void Core::NotePromise(Progress& pr, const Message& response) {
   size_t rounds = sent_rounds_.size();
   while (rounds > 0 && sent_rounds_[rounds - 1].round > response.context) --rounds;
-  if (rounds == 0) return;  // The round is too old, or from before a membership change.
+  // Ignore the promise if the round's send time is forgotten: the round is too old, or precedes a membership change.
+  if (rounds == 0) return;
   const uint64_t sent = KIWI_MUTANT(kLeaseFromAnswer) ? now_ : sent_rounds_[rounds - 1].tick;
   uint64_t ticks = LeaseTicks(std::min(response.promise_ms, kPromiseMsMax));
   if (KIWI_MUTANT(kLeaseByOwnTimeout))
@@ -211,8 +213,7 @@ void Core::HandleReadIndexResponse(const Message& m) {
                                [&m](const ForwardedRead& read) { return read.token == m.context; });
   if (it == forwarded_reads_.end()) return;
   forwarded_reads_.erase(it);
-  // A diverged node's data differ from the leader's, so the read waits for an entry from the
-  // leader.
+  // A diverged node's data differ from the leader's, so its reads must wait until it has committed a further entry.
   read_states_.push_back({m.context, diverged() ? std::max(m.index, commit_ + 1) : m.index});
 }
 

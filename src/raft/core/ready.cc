@@ -71,7 +71,7 @@ Ready Core::TakeReady() {
   if (persists) {
     persisting_.push_back({ready.number, term_, vote_});
   } else if (persisting_.empty() && !ready.messages_after_persist.empty()) {
-    // Everything that these messages refer to is already durable.
+    // No write is outstanding, so the messages that wait for persistence can be sent at once.
     ready.messages.insert(ready.messages.end(),
                           std::make_move_iterator(ready.messages_after_persist.begin()),
                           std::make_move_iterator(ready.messages_after_persist.end()));

@@ -15,7 +15,7 @@
 // majority that has the barrier refuses it. The node then records its vote for the leader, which closes that term.
 //
 // Two voters. Each of two voters is in every quorum, so the intact one has all committed entries and knows all terms
-// that had a leader. The recovering node may vote for it, and needs no barrier.
+// that had a leader. The recovering node may therefore vote for the intact one, and need not wait for a barrier.
 #include <algorithm>
 
 #include "raft/core/core.h"
@@ -29,8 +29,8 @@ void Core::StartRecovery(bool vote_lost) {
   recovery_ = Recovery{.vote_lost = vote_lost, .term_known = !vote_lost, .nonce = random_.Next()};
 }
 
-// A heartbeat carries the last entry that this node has acknowledged. If that entry is missing, the
-// disk was silently rolled back, and may have lost a vote as well.
+// Starts a recovery if this node lacks the last entry that it has acknowledged, which each heartbeat names. The disk
+// was then silently rolled back, and may have lost a vote as well.
 void Core::DetectLostEntries(const Message& heartbeat) {
   if (recovery_ || diverged() || heartbeat.index <= commit_ || KIWI_MUTANT(kLostLogUnnoticed))
     return;
@@ -39,9 +39,9 @@ void Core::DetectLostEntries(const Message& heartbeat) {
   if (!present) StartRecovery(/*vote_lost=*/true);
 }
 
-// Sends a request on each heartbeat until the leader responds. A late acknowledgement from before
-// the loss can make the leader skip the missing entries again, so the request is repeated with
-// exponential backoff while no entries arrive.
+// Sends kRecovery on each heartbeat until the leader responds. A delayed acknowledgement from before the loss can make
+// the leader skip the missing entries again, so the request is then repeated with exponential backoff while no entries
+// arrive.
 void Core::RequestRecovery() {
   if (!recovery_) return;
   Recovery& r = CurrentRecovery();
@@ -71,9 +71,9 @@ void Core::HandleRecovery(const Message& m) {
   Send(std::move(response));
 }
 
-// Appends one barrier entry per recovery, and returns true once the request may be answered. Even a follower that knows
-// its term needs the barrier: it stores the commit index along with that entry, so a restart cannot
-// take it back to an older membership.
+// Appends one empty entry, the barrier, per recovery, and returns true once the request may be answered. A follower
+// that has lost its vote must wait until the barrier commits. Other followers need the entry too: they store the commit
+// index along with it, so a restart cannot take them back to an older membership.
 bool Core::PassBarrier(Progress& pr, const Message& request) {
   if (pr.barrier == 0 || pr.recovery_nonce != request.context) {
     if (transferee_ != kNoNode) return false;
@@ -115,9 +115,9 @@ void Core::MaybeFinishRecovery() {
   if (durable && r.target && std::min(r.matched, log_.persisted()) >= *r.target) recovery_.reset();
 }
 
-// Returns true if no entry can be committed and no leader elected without this node. This holds for
-// each of two voters, unless some node may still use the previous voters (voters_term), or already
-// the next ones.
+// Returns true if no entry can be committed and no leader elected without this node. This holds for each of two voters,
+// unless another node may be using a different set of voters: the previous one (voters_term != 0), or that of a pending
+// change.
 bool Core::InEveryQuorum() const {
   if (KIWI_MUTANT(kAnyNodeInEveryQuorum)) return true;
   const bool change_pending = !conf_entries_.empty() && conf_entries_.back() > conf_.index;

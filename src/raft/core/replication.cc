@@ -12,7 +12,7 @@ Status Core::CanPropose(uint64_t bytes) const {
   if (transferee_ != kNoNode && !KIWI_MUTANT(kProposeDuringTransfer)) {
     return Status(StatusCode::kNotLeader, "the leadership is being transferred");
   }
-  // Accept one proposal of any size when nothing is pending, or it would never be accepted.
+  // With nothing uncommitted, accept a proposal of any size. Otherwise one above the limit could never be accepted.
   if (uncommitted_bytes_ > 0 && uncommitted_bytes_ + bytes > options_.max_uncommitted_bytes) {
     return Status(StatusCode::kBusy, "too many uncommitted bytes");
   }
@@ -35,7 +35,7 @@ LogIndex Core::AppendOwn(EntryType type, Payload data) {
   return index;
 }
 
-// The leader acknowledges its own durable entries.
+// Counts the leader's own durable entries towards the commit index.
 void Core::AckOwnLog() {
   Progress* self = FindProgress(id());
   if (self == nullptr) return;
@@ -77,7 +77,7 @@ void Core::CommitTo(LogIndex index) {
   }
 }
 
-// Called once per Ready, so that all new entries go to each follower in one message.
+// Sends pending entries and the commit index to the followers. Runs once per Ready, so that new entries are batched.
 void Core::FlushAppends() {
   if (!appends_wanted_) return;
   appends_wanted_ = false;
@@ -146,9 +146,10 @@ void Core::SendSnapshot(Progress& pr) {
   Send(std::move(m));
 }
 
-// Returns true if the snapshot is of the current generation and covers its membership's index. No entry holds a
-// generation's first membership, and only its donor (the node it was founded from) has the earlier entries. So a
-// follower with an older snapshot would keep an old generation's membership, or could be elected without those entries.
+// Returns true if the snapshot has the current Membership::generation, and reaches the index of its own membership. No
+// log entry holds a generation's first membership, and only the node whose data founded the generation has the entries
+// before it. With an older snapshot, a follower would keep an outdated membership, or could be elected without those
+// entries.
 bool Core::MaySend(const SnapshotMeta& snapshot) const {
   const Membership& m = snapshot.membership;
   return m.cluster_id == conf_.cluster_id && m.generation == conf_.generation &&
@@ -161,7 +162,7 @@ void Core::RequireSnapshot(Progress& pr, LogIndex index) {
   pr.match = 0;
   if (pr.pending_snapshot < index) pr.BecomeProbe();
   pr.snapshot_from = index;
-  // An empty entry makes such a snapshot possible even if no client writes.
+  // Append an empty entry, so that the log reaches `index` even if no client writes.
   if (log_.LastIndex() < index) AppendOwn(EntryType::kNormal, nullptr);
   appends_wanted_ = true;
 }
@@ -183,7 +184,7 @@ void Core::SendHeartbeats() {
     m.to = pr.id;
     m.index = pr.match;
     m.log_term = log_.TermAt(pr.match).value_or(0);
-    // The follower's log is unknown beyond its match index.
+    // Cap the commit index at the match index, because the follower's log may differ beyond it.
     m.commit = KIWI_MUTANT(kHeartbeatCommitUnbounded) ? commit_ : std::min(commit_, pr.match);
     m.context = round_;
     Send(std::move(m));
@@ -191,7 +192,8 @@ void Core::SendHeartbeats() {
 }
 
 void Core::AppendEntries(Message& m) {
-  // A node without roles begins with a snapshot, because no entry holds the first membership.
+  // Ignore appends while this node's term may be outdated (recovery.cc). A node without a membership also ignores
+  // appends from the start of the log: no entry holds the first membership, so it needs a snapshot.
   if (!TermKnown() || (m.index == 0 && conf_.voters.empty())) return;
   if (ConflictsWithCommitted(m)) {
     diverged_ = true;
@@ -225,8 +227,8 @@ void Core::AppendEntries(Message& m) {
   NoteMatch(last_new);
 }
 
-// Keeps matching entries and everything after them, because the message may be an old one. Only a
-// conflict truncates the log.
+// Appends the message's new entries, and truncates the log only at a conflict. Entries beyond a fully matching message
+// stay, because the message may be a delayed one.
 void Core::MergeEntries(Message& m) {
   size_t known = 0;
   while (known < m.entries.size() && log_.Matches(m.entries[known].index, m.entries[known].term)) {
@@ -262,8 +264,8 @@ void Core::TruncateFrom(LogIndex index) {
 
 void Core::HandleHeartbeat(const Message& m) {
   DetectLostEntries(m);
-  // The commit index of a heartbeat relies on this node's acknowledgements. It is safe only if DetectLostEntries could
-  // compare the terms, or if the leader's entries have been matched since the loss.
+  // The leader derives m.commit from this node's acknowledgements, but this node may have lost those entries. So trust
+  // m.commit only if DetectLostEntries could compare terms or, during a recovery, as far as the log has been matched.
   if (recovery_) {
     CommitTo(std::min(m.commit, CurrentRecovery().matched));
   } else if (!diverged() && (m.log_term != 0 || m.index == 0)) {
@@ -293,7 +295,7 @@ void Core::HandleSnapshot(const Message& m) {
   const bool replaces = AwaitsReplacement() && meta.index >= log_.LastIndex();
   if (!stale || replaces) {
     if (log_.Matches(meta.index, meta.term) && !replaces) {
-      CommitTo(meta.index);  // The log has the entries, which is cheaper than loading state.
+      CommitTo(meta.index);  // The log has the entries; applying them beats loading the snapshot.
     } else {
       log_.Restore(meta);
       if (ReplacesState()) state_trust_ = StateTrust::kDistrusted;
@@ -332,8 +334,8 @@ void Core::HandleAppendResponse(const Message& m) {
   if (m.index < pr->snapshot_from) return;  // The follower still needs its snapshot.
   if (m.reject) {
     LogIndex hint = std::min(m.reject_hint, log_.LastIndex());
-    // The follower's last possible match has log_term, so skip all entries of later terms. This
-    // costs at most one probe per term.
+    // The follower's entry at the hint has m.log_term, so no entry of a later term can match. Skipping those needs at
+    // most one probe per term.
     if (m.log_term > 0) hint = log_.FindConflict(hint, m.log_term);
     if (pr->OnReject(m.index, hint)) appends_wanted_ = true;
     return;
@@ -364,7 +366,7 @@ void Core::HandleHeartbeatResponse(const Message& m) {
   pr->acked_round = std::max(pr->acked_round, m.context);
   NotePromise(*pr, m);
   CheckDivergence(*pr, m);
-  // The entries may be large and still in transit, so a repeated probe carries none.
+  // A repeated probe carries no entries, because those of the first probe may be large and still in transit.
   const bool repeated = pr->probe_sent;
   if (!KIWI_MUTANT(kProbeStuck)) pr->probe_sent = false;
   // Free one slot of a full window, or lost appends would block it forever.

@@ -1,9 +1,9 @@
 // Replaces the state machine of a follower whose log is intact, but whose host has found that its state is wrong.
 //
-// A snapshot replaces the whole log, and the follower must give up no entry that it has acknowledged. So it needs a
-// snapshot that reaches the end of its log, and is newer than its state. It stops applying, accepts entries until it
-// has an unapplied one of the leader's term, and then accepts no more. The leader can always commit that entry, even if
-// this follower is in every quorum, and then takes the snapshot.
+// A snapshot replaces the whole log, and the follower must not drop an entry that it has acknowledged. So the snapshot
+// must reach the end of the follower's log, and be newer than its state. The follower therefore stops applying, accepts
+// entries until it has an unapplied one of the leader's term, and then accepts no more. The leader can always commit
+// that entry, even if it needs this follower for a quorum, and then creates the snapshot.
 #include "raft/core/core.h"
 
 namespace kiwi::raft {
@@ -14,7 +14,7 @@ bool Core::ReplacesState() const {
   return state_trust_ == StateTrust::kReplace && role_ != Role::kLeader;
 }
 
-// Returns true if the log must stay as it is until the snapshot comes.
+// Returns true if this follower accepts no more entries, because it waits for the snapshot that replaces its state.
 bool Core::AwaitsReplacement() const {
   return ReplacesState() && log_.LastTerm() == term_ && log_.LastIndex() > handed_out_;
 }

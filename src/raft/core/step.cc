@@ -29,7 +29,7 @@ Status Core::Check(const Message& m) const {
   if (m.from == kNoNode || m.from == id() || m.to != id())
     return Malformed("wrong sender or target");
   if (m.term == 0) return Malformed("no term");
-  // No real cluster gets this far, and arithmetic on such values could overflow.
+  // No real cluster reaches kCounterMax, and arithmetic on larger terms or indexes could overflow.
   if (m.term > kCounterMax || m.index > kCounterMax || m.snapshot.index > kCounterMax) {
     return Malformed("an impossible term or index");
   }
@@ -87,7 +87,7 @@ bool Core::StepTerm(const Message& m) {
   const bool forced = m.force && m.type == MessageType::kVote;
   if (IsVoteRequest(m.type) && !forced && LeaderMayHoldLease()) return false;
   if (m.term == term_) return true;
-  // A pre-vote names a term that has not begun, so it changes no term.
+  // A pre-vote carries the term that its sender would campaign in, so this node does not adopt that term.
   if (m.type == MessageType::kPreVote) return true;
   if (m.type == MessageType::kPreVoteResponse && !m.reject) return true;
   // Only a granted vote resets the election timer (3.4). Otherwise a node with a fast clock and a

@@ -41,7 +41,7 @@ struct Entry {
   std::string_view bytes() const { return data ? std::string_view(*data) : std::string_view(); }
 };
 
-// Must be durable before any message that depends on it is sent.
+// Raft's persistent state. Must be durable before any message that depends on it is sent.
 struct HardState {
   Term term = 0;
   NodeId vote = kNoNode;
@@ -51,7 +51,7 @@ struct HardState {
   bool operator==(const HardState&) const = default;
 };
 
-// Record of a member, as the other nodes know it.
+// A member's addresses, disk id and feature level, as stored in the replicated Membership.
 struct Member {
   NodeId id = kNoNode;
   std::string raft_host;    // address for other nodes
@@ -90,7 +90,8 @@ struct Membership {
   // Term of the entry that last changed the voters. 0 if none did, or if there are two voters and a
   // later change has confirmed them (Core::MaybeConfirmVoters).
   Term voters_term = 0;
-  // cluster_id, shard and generation identify the Raft group, and never change within it (docs/decisions/080).
+  // cluster_id, shard and generation identify the Raft group, and never change within it. A forced recovery (kiwi-ctl
+  // recover) founds a new group with a higher generation. See docs/decisions/080.
   uint64_t cluster_id = 0;
   uint32_t shard = 1;
   uint64_t generation = 0;
@@ -101,8 +102,8 @@ struct Membership {
   void Put(const Member& member);
   // True if the node is a voter or learner, in either half of a joint configuration.
   bool HasRole(NodeId id) const;
-  // Feature level of the cluster: the highest that all members support. A change that would lower
-  // it has no effect, because the log may contain commands that need it.
+  // Returns the cluster's feature level: the highest that all members support. NextMembership refuses a change that
+  // would lower it, because the log may contain commands that need it.
   uint64_t FeatureLevel() const;
   bool Valid() const;
   static auto Fields(auto& m) {

@@ -16,7 +16,7 @@
 namespace kiwi::raft {
 namespace {
 
-// Time limits for one call: a net loop has sockets to serve, and other callers have deadlines.
+// Time limits for one call of ApplyCommitted. A net loop has sockets to serve, and a worker has other deadlines.
 constexpr int64_t kLoopApplyNs = 1'000'000;
 constexpr int64_t kWorkerApplyNs = 20'000'000;
 constexpr uint64_t kRereadBytes = 4 << 20;
@@ -26,7 +26,7 @@ constexpr int64_t kNoBudget = std::numeric_limits<int64_t>::max();
 class ApplyBudget {
  public:
   explicit ApplyBudget(int64_t ns) : ns_(static_cast<uint64_t>(ns)) {}
-  // Call before each entry.
+  // Returns true once the time is up. Call before each entry.
   bool Spent() {
     if (!std::exchange(any_, true)) return false;
     const uint64_t now = Ticks::Now();
@@ -40,8 +40,8 @@ class ApplyBudget {
   uint64_t since_ = 0;
 };
 
-// Ends the proposals of an entry that this node skips. Forwarded ones are answered by their own
-// nodes.
+// Fails this node's own proposals in a skipped entry with kUnknown. Forwarded proposals are only released, because the
+// nodes that forwarded them answer their clients.
 void AbandonProposals(const Committed& committed) {
   if (!committed.own) return;
   for (Proposal* const proposal : committed.own->proposals)
@@ -95,7 +95,7 @@ void ApplyScheduler::ApplyFor(int64_t budget_ns, MayBlock may_block) {
       if (entries_left) break;
       applying_.pop_front();
     }
-    // The core hands out committed entries in batches, so fetch the next one on this thread.
+    // Reporting progress may make the core hand out more committed entries. Apply those on this thread too.
     PendingActions actions = parts_.driver->OnApplied(tracker_.seen());
     if (std::exchange(actions.apply, false)) apply_wanted_.store(true);
     mu_.Unlock();
@@ -116,7 +116,7 @@ bool ApplyScheduler::ApplyOne(const Committed& committed, MayBlock may_block) {
   if (entry.index < next) return true;  // Covered by a snapshot.
   const bool was_allowed = may_apply();
   if (entry.index > tracker_.seen()) Track(entry);
-  // A membership change counts as applied even if it has removed this node.
+  // Use the verdict from before Track, so that a membership change that removes this node still counts as applied.
   const bool allowed = entry.type == EntryType::kConfChange ? was_allowed : may_apply();
   if (!allowed || entry.index != next) [[unlikely]] {
     AbandonProposals(committed);
@@ -126,7 +126,7 @@ bool ApplyScheduler::ApplyOne(const Committed& committed, MayBlock may_block) {
       !ApplyCommands(committed, may_block)) {
     return false;
   }
-  // Checkpoint now, or every restart would have to scan ahead for this void entry.
+  // This entry voids a poison record. Request a checkpoint, or every restart would have to scan the log ahead for it.
   if (entry.index == tracker_.void_index()) (void)parts_.checkpoints->Request();
   parts_.applied->SetPosition(entry.term, entry.index);
   parts_.proposer->OnApplied(entry.term);
@@ -267,7 +267,7 @@ bool ApplyScheduler::MaybeBeginCheckpoint(MayBlock may_block) {
 
 void ApplyScheduler::LookForDueWork() {
   parts_.checkpoints->RetryFailed();
-  if (!mu_.TryLock()) return;  // The holder checks between entries.
+  if (!mu_.TryLock()) return;  // The holder of mu_ checks for due work between entries.
   const bool due = CheckpointDue() || MarkDue() || MustReread();
   mu_.Unlock();
   if (due || apply_wanted_.load()) parts_.schedule_worker();

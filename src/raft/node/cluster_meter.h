@@ -32,7 +32,7 @@ struct ClusterStats {
   std::map<NodeId, metrics::HistogramSum> replication;
 };
 
-// Guarded by the driver's lock.
+// Collects the ClusterStats of one node. Guarded by RaftDriver's lock.
 class ClusterMeter {
  public:
   // Starts a leaderless period. Call before any other method.
@@ -40,13 +40,13 @@ class ClusterMeter {
   void OnSoftState(const SoftState& state, const Core& core, int64_t now_ns);
   // Forgets the nodes that are no longer members.
   void OnMembership(const Membership& membership);
-  // Records that this leader has created the entries up to its last index.
+  // Notes when this leader created its last entry, to time each follower's acknowledgement.
   void OnAppended(const Core& core, int64_t now_ns);
   void OnSent(const Message& message);
   // `term` is this node's term before the core sees the message.
   void OnReceived(const Message& message, Term term, int64_t now_ns);
   void OnCommitted(uint64_t ns) { commit_.Record(ns); }
-  // Leaves out `sync` and `apply`, which other classes record.
+  // Returns the statistics, except for `sync` and `apply`, which other classes record.
   ClusterStats stats() const;
 
  private:
@@ -55,8 +55,8 @@ class ClusterMeter {
     int64_t created_ns = 0;
   };
   struct PeerTimes {
-    int64_t led_ns = 0;       // when it last sent a message as leader
-    int64_t answered_ns = 0;  // when it last responded to this leader
+    int64_t led_ns = 0;       // when the peer last sent a message as leader
+    int64_t answered_ns = 0;  // when the peer last responded to this leader
     std::deque<TimedEntry> unacknowledged;
     metrics::HistogramCell<metrics::CoarseBuckets> replication;
   };
@@ -64,7 +64,7 @@ class ClusterMeter {
   // Returns when the previous leader was last seen working.
   int64_t LastLedNs(const Core& core, int64_t now_ns);
   void OnAcknowledged(NodeId from, LogIndex index, int64_t now_ns);
-  // Returns 0 for types that this build does not know.
+  // Returns the message's index in ClusterStats::sent and received, or 0 for a type that this build does not know.
   static size_t IndexOf(const Message& message) {
     const auto type = static_cast<size_t>(message.type);
     return type < kMessageTypes ? type : 0;

@@ -31,7 +31,7 @@ namespace kiwi::raft {
 // clock between entries. Unlike timestamps, the estimate may go back if the node was ahead.
 class EntryClock final : public Clock {
  public:
-  // `applied` is the time of the checkpoint with which the node starts.
+  // `applied` is the replicated time stored in the checkpoint from which the node starts.
   EntryClock(Clock* clock, const EntryTime& applied)
       : clock_(clock),
         last_stamp_(applied),
@@ -50,13 +50,11 @@ class EntryClock final : public Clock {
   // Returns the cluster's Unix time, which follows the leader's wall clock.
   int64_t UnixUs() { return WallUs() + applied().unix_offset_ms * 1000; }
 
-  // Adjusts the clock to a time that the leader has just sent. A leader with peers also calls this
-  // with its own time.
+  // Adjusts the clock to a time that the leader has just sent. A leader also calls this when it broadcasts its time.
   //
-  // A clock that is behind jumps forward. A clock that is ahead, because of network delay or drift,
-  // goes back by at most half of the time since the last call, so it converges without a large
-  // jump. The unit is microseconds, because rounding would cost a leader half a millisecond per
-  // call.
+  // A clock that is behind jumps forward. A clock that is ahead, because of network delay or drift, goes back by at
+  // most half of the time since the last call, so it converges without a large jump. The unit is microseconds, because
+  // rounding to milliseconds would set the leader's own clock back by half a millisecond per call.
   void Heard(int64_t leader_us) KIWI_EXCLUDES(heard_mu_) {
     MutexLock lock(heard_mu_);
     const int64_t now_us = MonotonicUs();
@@ -68,8 +66,8 @@ class EntryClock final : public Clock {
                    std::memory_order_release);
   }
 
-  // Call once this node leads and has applied all entries of earlier terms. Must not run
-  // concurrently with Stamp.
+  // Prepares Stamp to continue from the applied time. Call once this node leads and has applied all entries of earlier
+  // terms. Must not run concurrently with Stamp.
   void BeginLeading() KIWI_EXCLUDES(heard_mu_) {
     MutexLock lock(heard_mu_);
     heard_at_us_ = MonotonicUs();
@@ -107,13 +105,13 @@ class EntryClock final : public Clock {
 
  private:
   static constexpr int64_t kUnknown = std::numeric_limits<int64_t>::min();
-  // Synchronised clocks differ by less than this. If the offset followed every small difference,
-  // EXPIRETIME would not return the value that was passed to EXPIREAT.
+  // The offset to Unix time ignores changes up to this size, which occur even between synchronised clocks. If it
+  // followed every small change, EXPIRETIME would not return the value that was passed to EXPIREAT.
   static constexpr int64_t kOffsetSlackMs = 100;
 
   int64_t MonotonicUs() { return clock_->MonotonicNs() / 1000; }
-  // Returns the offset to Unix time, or `known` if that is within the slack. `now_ms` is a current
-  // WallMs().
+  // Returns Unix time minus the replicated clock, or `known` if that is within kOffsetSlackMs of it. `now_ms` must be a
+  // recent result of WallMs().
   int64_t MeasureUnixOffset(int64_t now_ms, int64_t known) {
     if (std::abs(clock_->WallMs() - now_ms - known) <= kOffsetSlackMs) return known;
     // Measure again: the thread may have been interrupted between reading the two clocks.
@@ -122,7 +120,7 @@ class EntryClock final : public Clock {
   }
 
   Clock* const clock_;
-  // Running clock minus monotonic clock. kUnknown until the node leads or hears from a leader.
+  // The replicated clock minus the monotonic clock. kUnknown until the node leads or hears from a leader.
   std::atomic<int64_t> base_us_{kUnknown};
   Mutex heard_mu_;
   int64_t heard_at_us_ KIWI_GUARDED_BY(heard_mu_) = 0;  // monotonic

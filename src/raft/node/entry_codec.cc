@@ -64,7 +64,7 @@ Payload MakeVoid(RecordPosition position) {
   return std::make_shared<const std::string>(EncodeVoid(position.ToString()));
 }
 
-// Runs for every entry, so it compares only a prefix.
+// Runs for every entry, so it recognises a void entry by its fixed prefix instead of decoding it.
 std::optional<RecordPosition> ReadVoid(const Entry& entry) {
   static const std::string kWithoutPosition = EncodeVoid("");
   const std::string_view prefix(kWithoutPosition.data(), kWithoutPosition.size() - 1);

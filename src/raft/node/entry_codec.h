@@ -55,8 +55,8 @@ struct Envelope {
 };
 
 void AppendEnvelope(const Envelope& envelope, std::string* out);
-// Moves `in` to the first record. Returns kSerialization if this build does not know the version, or
-// the envelope is truncated.
+// Decodes the envelope, and advances `in` to the first record. Returns kSerialization if this build does not know the
+// version, or the envelope is truncated.
 Status ReadEnvelope(std::string_view* in, Envelope* envelope);
 // Returns true if a request in the entry is traced. Reads only one byte.
 inline bool IsTraced(const Entry& entry) {
@@ -74,7 +74,7 @@ struct CommandRecord {
   std::vector<std::string_view> args;  // at least one
 };
 
-// The transaction fails if the key has changed since entry `index`.
+// A key under WATCH. The transaction fails if the key has changed since entry `index`.
 struct WatchedKey {
   uint64_t db = 0;
   uint64_t index = 0;
@@ -107,7 +107,7 @@ struct Guard {
 
 // Appends a guard, which must be the first record of a proposal.
 void AppendGuard(const Guard& guard, std::string* out);
-// Extends the guard at the start of `records` over all records after it.
+// Sets the length in the kGuard record at the start of `records`, so that it covers all records after it.
 void SealGuard(std::string* records);
 
 void AppendCommand(uint64_t db, ArgSpan args, std::string* out);
@@ -129,8 +129,8 @@ struct RecordPosition {
   friend auto operator<=>(const RecordPosition&, const RecordPosition&) = default;
 };
 
-// Returns the payload of an entry that voids a record (poison_tracker.h). It has no timestamp,
-// because the leader has not applied the preceding entries.
+// Returns the payload of an entry that makes all nodes skip the record at `position` (poison_tracker.h). The entry has
+// no timestamp, because the leader has not applied the preceding entries.
 Payload MakeVoid(RecordPosition position);
 // Returns the record that `entry` voids, or nullopt for any other entry.
 std::optional<RecordPosition> ReadVoid(const Entry& entry);

@@ -22,12 +22,12 @@ namespace kiwi::raft {
 
 // Logs `what` happened to the entry, once for each of its traced requests.
 void LogTraced(const Entry& entry, std::string_view what);
-// Log the start and the end of an entry's apply. The client's node logs only the start, because the
-// reply may be sent before the end.
+// Write trace lines around an entry's apply. The client's node logs only the start, because it may send the reply
+// before the end. The other nodes log only the end.
 void LogApplying(const Envelope& envelope, LogIndex index, NodeId self);
 void LogApplied(const Envelope& envelope, LogIndex index, NodeId self);
 
-// Thread-safe.
+// The open spans of traced entries, from their append to their apply. Thread-safe.
 class EntrySpans {
  public:
   static constexpr size_t kOpenMax = 4096;  // Further spans are dropped.

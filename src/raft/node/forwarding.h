@@ -43,7 +43,8 @@ struct ForwardAnswer {
   std::vector<Refusal> refusals;
   bool incomplete = false;  // The leader may have refused further proposals.
 };
-// Decodes the leader's answer. An answer to another incarnation has no refusals.
+// Decodes the leader's answer to forwarded proposals. Returns no refusals if the answer is addressed to another
+// incarnation, that is, to an earlier process of this node.
 ForwardAnswer DecodeForwardAnswer(std::string_view answer, uint64_t incarnation);
 
 // A follower's proposal on the leader. Release and Failed delete it.
@@ -54,9 +55,8 @@ class RemoteProposal final : public Proposal {
   // Checks one record, like StateMachine::CheckForwarded.
   using Check = std::function<Status(const RecordReader& record)>;
 
-  // Decodes a message into proposals, which share its bytes. `check`, if given, sets their
-  // validity(). Returns kCorruption if the message is malformed; the caller then answers with
-  // RefusalOf.
+  // Decodes a message into proposals, which share its bytes. `check`, if given, sets their validity(). Returns
+  // kCorruption if the message is malformed; the caller then replies with RefusalOf(message).
   static Result<std::vector<RemoteProposal*>> Decode(
       NodeId from, const std::shared_ptr<const std::string>& message, const Answer& answer,
       const Check& check = {});
@@ -78,7 +78,8 @@ class RemoteProposal final : public Proposal {
   bool WantsRetry() const override { return false; }
   EntryTrace trace() const override { return {.node = origin_.node, .id = trace_}; }
   void Release() override;
-  // Sends a refusal, unless the error is kUnknown. In that case the other node learns the outcome from the log.
+  // Deletes the proposal and sends a refusal. For kUnknown it sends none: the forwarding node learns the outcome from
+  // the log.
   void Failed(ProposalError error) override;
 
  private:

@@ -14,7 +14,7 @@ namespace kiwi::raft {
 // --- SlowDiskDetector ---
 
 SlowDiskDetector::Verdict SlowDiskDetector::Observe(const Sample& sample) {
-  // Cap each sample, because a pause of the whole process says nothing about its disk.
+  // Cap the time between samples, because a pause of the whole process says nothing about its disk.
   const int64_t elapsed_ns =
       std::min(sample.now_ns - last_sample_ns_.value_or(sample.now_ns), kToleranceNs / 8);
   last_sample_ns_ = sample.now_ns;
@@ -98,8 +98,9 @@ void Handover::Tick(bool short_of_space) {
   });
 }
 
-// Proposes an empty entry if proposals wait but the log does not grow. The log's owner may hang in I/O that belongs to
-// no entry, such as a compaction. The empty entry reaches the peers without the disk, so SlowDiskDetector can time it.
+// Proposes an empty entry if proposals wait but the log does not grow. The thread that writes the log may hang in I/O
+// that belongs to no entry, such as a compaction. The peers can commit the empty entry without this node's disk, which
+// lets SlowDiskDetector notice the hang.
 void Handover::ProbeIfStalled(Core& core, int64_t now_ns) {
   const bool stalled = core.last_index() == watch_.last_index &&
                        core.commit_index() == core.last_index() && proposer_->HasWork();
@@ -120,7 +121,8 @@ void Handover::CheckDisk(Core& core, int64_t now_ns, bool short_of_space) {
   const bool cooling_down = left_as_slow_ns_ && now_ns - *left_as_slow_ns_ < kSlowCooldownNs;
   const bool slow = (verdict == Verdict::kSlow || short_of_space) && !cooling_down;
   if ((!failed && !slow && verdict != Verdict::kHung) || matches.best_voter == kNoNode) return;
-  // Further attempts need a peer that has stored everything, which shows that its disk works.
+  // Retry a handover only after a pause, and only to a peer that has stored the whole log, which shows that its disk
+  // works.
   if (watch_.attempt_ns && (now_ns - *watch_.attempt_ns < options_.storage_retry_ms * 1'000'000 ||
                             matches.best_match < core.last_index())) {
     return;

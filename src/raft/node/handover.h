@@ -31,10 +31,11 @@ class SlowDiskDetector {
   };
   enum class Verdict : uint8_t { kHealthy, kSlow, kHung };
 
-  // The disk lags once an entry has waited for it at least kLagNsMin, and kLagFactor times as long as for the peers.
+  // The leader's disk lags once persisting an entry has taken at least kLagNsMin, and kLagFactor times as long as the
+  // peers took to commit it.
   static constexpr int64_t kLagNsMin = 50'000'000;
   static constexpr int64_t kLagFactor = 4;
-  // The disk is slow once its accumulated lag reaches this, and hung if a single entry caused it.
+  // The verdict is kSlow once the accumulated lag reaches this, and kHung if a single entry has also waited this long.
   static constexpr int64_t kToleranceNs = 1'000'000'000;
 
   // Call on each tick while the node leads.
@@ -64,8 +65,8 @@ class Handover {
   // If this node leads, transfers the leadership and waits up to `timeout_ms` for that.
   // Thread-safe.
   void StepDown(int64_t timeout_ms);
-  // Checks this node's disk; tick thread only. A nearly full disk counts as slow and not as failed,
-  // because the peers' disks may be just as full.
+  // Hands over the leadership if this node's disk has failed, hangs or is slow. A nearly full disk counts only as slow,
+  // because the peers' disks may be just as full. Tick thread only.
   void Tick(bool short_of_space);
 
  private:

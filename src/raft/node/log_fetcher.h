@@ -22,10 +22,10 @@ class LogFetcher final : public LogReader {
   // The log must outlive the fetcher.
   explicit LogFetcher(const Storage* log) : log_(log) {}
 
-  // Makes Entries refuse long reads. The fetcher's thread performs each refused read and then calls
-  // `fetched`. The core must request the entries during that call, or they are read again.
+  // Starts the fetcher's thread. From now on Entries returns kBusy for a long read; the thread performs that read and
+  // then calls `fetched`. The entries are kept only during that call, so the core must request them again within it.
   Status Start(std::function<void()> fetched);
-  // Ends the calls of `fetched`, and makes long reads block again.
+  // Stops the fetcher's thread. Afterwards `fetched` is not called, and long reads block their caller.
   void Stop();
 
   // --- LogReader, for any thread ---
@@ -58,7 +58,7 @@ class LogFetcher final : public LogReader {
 
   mutable Mutex mu_;
   mutable std::deque<Read> wanted_ KIWI_GUARDED_BY(mu_);
-  // Entries read for the running call of fetched_, and their first index.
+  // The result of the last background read: first index, status and entries. Kept only while fetched_ runs.
   mutable LogIndex fetched_from_ KIWI_GUARDED_BY(mu_) = 0;  // 0: none
   mutable Status fetch_status_ KIWI_GUARDED_BY(mu_);
   mutable std::vector<Entry> fetched_entries_ KIWI_GUARDED_BY(mu_);

@@ -12,7 +12,7 @@
 namespace kiwi::raft {
 namespace {
 
-// A net loop returns to its sockets after this many writes, whatever other loops propose.
+// A net loop that writes the log returns to its sockets after this many writes, even if more proposals are queued.
 constexpr int kWritesByProposer = 4;
 // Interval of the log thread's periodic duties, even under load.
 constexpr int64_t kTurnNs = 100'000'000;
@@ -20,11 +20,11 @@ constexpr int64_t kSyncIntervalNs = 1'000'000'000;
 // A client waits at most this long for others to join its sync.
 constexpr int64_t kGroupCommitDelayNsMax = 5'000'000;
 constexpr int64_t kRepairWaitNs = 3'000'000'000;
-// Writes wait during a compaction, so a longer one logs a warning.
+// A compaction that takes this long logs a warning, because it blocks writes.
 constexpr int64_t kLongCompactionNs = 1'000'000'000;
 constexpr auto kPollInterval = std::chrono::milliseconds(1);
 
-// Waits use real time, because a test's clock may stand still.
+// Returns the real time since `ticks`. Waits do not use the injected Clock, which may stand still in tests.
 int64_t NsSince(uint64_t ticks) { return static_cast<int64_t>(Ticks::ToNs(ticks, Ticks::Now())); }
 
 }  // namespace
@@ -54,7 +54,7 @@ void LogPersister::Stop() {
 void LogPersister::Kick(MayBlock may_block) {
   if (!parts_.proposer->queue().Has(ProposalQueue::Bulk::kLeave)) return;
   if (parts_.writer->mode() == FsyncMode::kAlways && !parts_.writer->quick()) return Wake();
-  // The current owner checks the queue again after it releases the log.
+  // If another thread owns the log, leave the proposals to it: it checks the queue again after releasing the log.
   if (!parts_.writer->Acquire()) return;
   Drive(Owner::kProposer);
   parts_.applier->ApplyCommitted(may_block);
@@ -141,7 +141,7 @@ void LogPersister::Drive(Owner owner) {
 }
 
 bool LogPersister::Write(LogWork work, bool sync) {
-  if (work.snapshot) {  // The snapshot replaces the state that earlier checkpoints describe.
+  if (work.snapshot) {  // The snapshot supersedes a checkpoint that awaits compaction.
     MutexLock lock(mu_);
     compact_to_.reset();
     compaction_due_ = false;
@@ -215,9 +215,9 @@ LogIndex LogPersister::ArchiverHold() const {
   return index == 0 || index < parts_.log->FirstIndex() - 1 ? kNoLimit : index;
 }
 
-// Returns the last index that connected peers and the archiver no longer need, or kNoLimit if the
-// log is too large to keep entries for them. Entries are cheaper to send than a snapshot, and a gap
-// in the archive loses data.
+// Returns the last index that connected peers and the archiver no longer need, or kNoLimit if the log is too large to
+// keep entries for them. Entries are kept because they are cheaper to send than a snapshot, and because a gap in the
+// archive loses data.
 LogIndex LogPersister::LastUnwantedIndex() const {
   if (parts_.log->SizeBytes() > parts_.checkpoints->log_bytes_max() / 2) return kNoLimit;
   LogIndex last = ArchiverHold();
@@ -245,7 +245,7 @@ void LogPersister::Compact() {
   Status status = log.CreateSnapshot(meta);
   LogIndex to = meta.index;
   if (status.code() == StatusCode::kSnapshotOutOfDate) {
-    // The log has this checkpoint already, but peers may no longer need the entries that were kept for them.
+    // The log knows this checkpoint already. Compact anyway: peers may no longer need the entries kept for them.
     const Result<SnapshotMeta> last = log.GetSnapshot();
     status = last.status();
     if (last.ok()) to = last->index;
@@ -290,17 +290,18 @@ Status LogPersister::RepairLog(FunctionRef<Status()> repair) {
   return {StatusCode::kBusy, "the Raft log has not resumed"};
 }
 
-// Tests the disk, and rewrites the failed work into new files. A failed sync is never retried.
+// Tries to make a failed log writable, and repeats the failed write in new files. It never just retries the failed
+// sync, which could succeed without having stored the data.
 void LogPersister::Recover() {
   RaftDriver& driver = *parts_.driver;
   LogWriter& writer = *parts_.writer;
-  // Each attempt reads the whole log, so only a shutdown cuts this pause short.
+  // Pause between attempts, because each one reads the whole log. Only a shutdown ends the pause early.
   const uint64_t begin = Ticks::Now();
   for (const int64_t pause_ns = options_.storage_retry_ms * 1'000'000;
        !driver.stopping() && NsSince(begin) < pause_ns;) {
     writer.Sleep(std::chrono::nanoseconds(pause_ns - NsSince(begin)));
   }
-  // Fail the proposals that were being batched when the disk failed.
+  // Setting the same error again fails the proposals that were being batched when the disk failed.
   driver.SetStorageStatus(driver.storage_status());
 
   const bool rewrites = has_failed_work_.load();

@@ -1,9 +1,8 @@
 // Persists the driver's log work, compacts the log after checkpoints, and recovers it from disk
 // errors.
 //
-// One thread at a time owns the log (LogWriter). While syncs are fast, a proposing thread takes it
-// for a few writes. Otherwise the log thread does, which also runs the periodic syncs and the
-// recovery.
+// One thread at a time owns the log (LogWriter::Acquire). While syncs are fast, a proposing thread owns it for a few
+// writes. Otherwise the log thread writes. The log thread also runs the periodic syncs and the recovery.
 #pragma once
 
 #include <algorithm>
@@ -54,8 +53,8 @@ class GroupCommitDelay {
     const size_t wanted = wanted_.load();
     return wanted != 0 && waiting >= wanted;
   }
-  // Ends the wait with `waiting` proposals queued. Each unsuccessful wait doubles the number of
-  // waits that are skipped.
+  // Ends the wait with `waiting` proposals queued. If too few have arrived, Begin skips the next waits, and twice as
+  // many after each further miss.
   void End(size_t waiting) {
     const bool succeeded = 8 * waiting >= 7 * wanted_.exchange(0);
     misses_in_a_row_ = succeeded ? 0 : std::min(misses_in_a_row_ + 1, kMissesCounted);
@@ -73,7 +72,7 @@ class GroupCommitDelay {
 // Thread-safe.
 class LogPersister {
  public:
-  // All of these must outlive the persister.
+  // The objects pointed to must outlive the persister.
   struct Parts {
     Storage* log = nullptr;
     std::function<Status()> resume_log;  // Makes a failed log writable again.
@@ -97,12 +96,13 @@ class LogPersister {
   // Stops the log thread and writes the remaining work. Call after RaftDriver::Stop.
   void Stop();
 
-  // Writes and applies the queued proposals on this thread, if syncs are fast. Call once after a
-  // round of proposals.
+  // Writes and applies the queued proposals on this thread if syncs are fast, and otherwise wakes the log thread. Call
+  // once after queuing a group of proposals.
   void Kick(MayBlock may_block);
-  // Leaves the queued proposals to the log thread. Only that thread writes bulk proposals.
+  // Wakes the log thread to write the queued proposals. Bulk proposals need this, because Kick does not write them.
   void Wake();
-  // Writes everything that is ready on this thread, unless another one owns the log. The caller applies the result.
+  // Writes all pending work on this thread, unless another thread owns the log. The caller must apply the entries that
+  // this commits.
   void Flush();
 
   // Syncs the log up to an applied `index` in every fsync mode, and waits for that. Returns early if the node stops or
@@ -111,23 +111,24 @@ class LogPersister {
   // Compacts the log up to a checkpoint that has become durable. An error fails the checkpoint.
   Status OnCheckpointWritten(const SnapshotMeta& meta) KIWI_EXCLUDES(mu_);
 
-  // Makes compaction keep the entries after `index` for an archiver, within the same limit as for
-  // peers. 0 means no archiver.
+  // Makes compaction keep the entries after `index` for the archiver, unless the log exceeds half of its size limit. 0
+  // means that there is no archiver.
   void SetArchived(LogIndex index) { archived_.store(index); }
   LogIndex archived() const { return archived_.load(); }
-  // Returns archived(), or kNoLimit if there is no archiver or its next entry is gone already.
+  // Returns the index after which the archiver needs entries, or kNoLimit if there is no archiver or its next entry is
+  // already compacted.
   LogIndex ArchiverHold() const;
 
-  // Runs `repair` on this thread as the log's owner. If the log has failed, then waits until it
-  // works again. Returns kBusy if either wait takes more than a few seconds.
+  // Takes ownership of the log, and runs `repair` on this thread. Afterwards waits until a failed log accepts writes
+  // again. Returns the error of `repair`, or kBusy if either wait takes more than a few seconds.
   Status RepairLog(FunctionRef<Status()> repair);
 
  private:
   enum class Owner : uint8_t { kLogThread, kCheckpointThread, kProposer, kLifecycle };
 
   void Run();
-  // Writes until no work is left or the owner's limit is reached. The caller must own the log,
-  // which is released afterwards unless a write has failed.
+  // Writes until no work is left, or until the limit for this kind of `owner` is reached. The caller must own the log.
+  // Releases the log afterwards, unless a write has failed.
   void Drive(Owner owner);
   bool HasWork() const;
   // Returns false if the write has failed.

@@ -24,7 +24,7 @@ void LogWorkBuilder::Add(Ready* ready, const std::shared_ptr<SnapshotStage>& sta
     next_.must_sync |= unwritten_->term != written_.term || unwritten_->vote != written_.vote;
   }
   for (Entry& entry : ready->entries) {
-    // A Ready may replace entries of an earlier one.
+    // The entry may replace entries that an earlier Ready has added to this write.
     while (!next_.entries.empty() && next_.entries.back().index >= entry.index)
       next_.entries.pop_back();
     // Sync membership changes in every mode: a node that lost one in a crash could think it is alone and elect itself.

@@ -29,7 +29,7 @@
 
 namespace kiwi::raft {
 
-// Larger writes are left to the log thread, because another owner of the log may be a net loop.
+// Writes of this size or more are left to the log thread, so that they do not stall a net loop.
 inline constexpr size_t kInlineWriteBytesMax = 4 << 20;
 
 // One atomic write of the log, and the messages that must wait for it.
@@ -69,7 +69,7 @@ class LogWorkBuilder {
   std::vector<Message> TakeMessages() { return std::exchange(next_.messages, {}); }
 
   const LogWork& next() const { return next_; }
-  // Returns the next write. Unless it is empty, it is in progress until OnPersisted.
+  // Removes and returns the next write. Unless it is empty, all_durable() stays false until OnPersisted.
   LogWork Take();
   void OnPersisted() { writing_ = false; }
 
@@ -80,8 +80,8 @@ class LogWorkBuilder {
   std::optional<HardState> unwritten_;
 };
 
-// Decides which thread syncs the log. The proposing thread saves two handoffs, but stalls a net
-// loop; the log thread lets the loops continue. Decision 012 has the measurements.
+// Decides which thread syncs the log. Syncing on the proposing thread saves two thread handoffs but stalls a net loop,
+// so it pays only while syncs are fast. Decision 012 has the measurements.
 //
 // Only the log's owner calls Note and average_sync_ns. Any thread may call Inline.
 class SyncPolicy {
@@ -94,7 +94,7 @@ class SyncPolicy {
   int64_t average_sync_ns() const { return average_sync_ns_; }
 
   void Note(int64_t ns) {
-    // A stall counts in full and fades slowly, so a stalling disk delays a net loop only once.
+    // A very slow sync replaces the average, which then falls slowly. So a stalling disk delays a net loop only once.
     const bool stalled = ns > kStall * quick_ns_;
     average_sync_ns_ = average_sync_ns_ == kUnknown || stalled
                            ? ns
@@ -123,7 +123,7 @@ class SyncedMark {
     return synced_;
   }
 
-  // Call before a write that may replace the entries from `first` on.
+  // Stops counting the entries from `first` on as written or durable. Call before a write that may replace them.
   void Replacing(LogIndex first) {
     MutexLock lock(mu_);
     for (LogIndex* mark : {&last_, &covered_, &synced_}) *mark = std::min(*mark, first - 1);
@@ -150,7 +150,7 @@ class SyncedMark {
  private:
   mutable Mutex mu_;
   LogIndex last_ KIWI_GUARDED_BY(mu_) = 0;     // last written index
-  LogIndex covered_ KIWI_GUARDED_BY(mu_) = 0;  // covered by the latest sync to begin
+  LogIndex covered_ KIWI_GUARDED_BY(mu_) = 0;  // last_ when the latest sync began
   LogIndex synced_ KIWI_GUARDED_BY(mu_) = 0;
 };
 
@@ -162,12 +162,13 @@ class LogWriter {
 
   // --- Ownership and wake-ups, for any thread ---
   bool Acquire() { return !owned_.exchange(true); }
-  // The caller must look for work afterwards, because other threads leave their work to the owner.
+  // Gives up the log. The caller must then check for new work, because a thread whose Acquire failed relies on the
+  // owner.
   void Release() { owned_.store(false); }
   bool owned() const { return owned_.load(); }
   // Wakes the log thread, or keeps it from sleeping next time.
   void Wake() KIWI_EXCLUDES(mu_);
-  // Makes the log thread wait for Wake, for at most `timeout`.
+  // Blocks until Wake is called or `timeout` has passed. Log thread only.
   void Sleep(std::chrono::nanoseconds timeout) KIWI_EXCLUDES(mu_);
 
   // --- For the log's owner only ---

@@ -35,7 +35,7 @@
 
 namespace kiwi::raft {
 
-// Maintained by the owner of the node's files. Thread-safe.
+// Statistics on damage to the node's files, updated by the code that checks them. Thread-safe.
 struct DamageStats {
   std::atomic<uint64_t> found{0};     // damage found since the start
   std::atomic<uint64_t> scrubs{0};    // complete passes over all files
@@ -69,7 +69,7 @@ struct NodeStatus {
   uint64_t forwarded_bytes = 0;
   bool log_maybe_truncated = false;
   bool diverged = false;   // The node keeps committed entries that its leader lacks.
-  bool stuck = false;      // The node applies no commands because of a poison record.
+  bool stuck = false;      // The node applies no commands (poison_tracker.h).
   bool repairing = false;  // The node has lost data or has a damaged file.
   uint64_t damage_found = 0;
   uint64_t scrubs = 0;
@@ -92,9 +92,9 @@ class Node {
   // Call before Start, unless the node has no cluster. `peers` must outlive the node's threads.
   void SetPeers(Peers* peers);
 
-  // Opens the core and starts the threads. A sole voter also elects itself and applies its whole
-  // log, unless it is stuck. That takes an election timeout if another node may hold a lease.
-  // Returns kConfig if the log names other members but SetPeers was not called.
+  // Opens the core and starts the threads. A sole voter also elects itself and applies its whole log before this
+  // returns, unless a poison record stops it. The election waits for an election timeout if another node may hold a
+  // lease. Returns kConfig if the log names other members but SetPeers was not called.
   Status Start();
   // Fails queued proposals with kShutdown, finishes the appended ones if it can, and syncs the log.
   void Stop();
@@ -102,7 +102,7 @@ class Node {
   bool stopped_clean() const { return stopped_clean_.load(); }
 
   // --- Writes ---
-  // Queues a proposal. Call Kick or WakeLog once after a round of proposals.
+  // Queues a proposal. After queuing one or more, call Kick or WakeLog once to have them written.
   void Propose(Proposal* proposal) { proposer_.Propose(proposal); }
   void Kick(MayBlock may_block) { persister_.Kick(may_block); }
   void WakeLog() { persister_.Wake(); }
@@ -119,8 +119,8 @@ class Node {
   // Returns true if a linearizable read may run now, at ReadTime(). Otherwise call AwaitRead.
   bool ReadAllowed() const { return reads_.ReadAllowed(); }
   void AwaitRead(ReadWaiter* waiter) { driver_.AwaitRead(waiter); }
-  // Returns true if this node has applied all writes that were acknowledged more than `staleness_ns` ago. Repeated
-  // calls renew the proof in the background.
+  // Returns true if this node has applied all writes that were acknowledged more than `staleness_ns` ago. May send a
+  // ReadIndex request in the background, so that later calls can return true as well.
   bool FreshWithin(int64_t staleness_ns);
   void SetReadMode(ReadMode mode) { reads_.SetMode(mode); }
   EntryTime ReadTime() const { return entry_clock_.applied(); }
@@ -141,7 +141,8 @@ class Node {
   std::optional<Member> FindMember(NodeId id) const;
   NodeStatus GetStatus() const;
   ClusterStats GetStats() const;
-  // Until the first checkpoint, `started_unix_ms` is reported as rdb_last_save_time, as in Redis.
+  // Adds the node's INFO fields and metrics. Until the first checkpoint, rdb_last_save_time is `started_unix_ms`, as in
+  // Redis.
   void AddStats(int64_t started_unix_ms, metrics::Report& out);
 
   // --- Parts ---

@@ -35,26 +35,26 @@ struct NodeOptions {
   CoreOptions core;
   FsyncMode fsync = FsyncMode::kAlways;
   bool log_on_disk = true;           // Without a disk, no entry ever counts as synced.
-  size_t max_entry_bytes = 1 << 20;  // of the records batched into one entry
+  size_t max_entry_bytes = 1 << 20;  // limit on the records batched into one entry
   CheckpointPolicy checkpoints;
   int64_t storage_retry_ms = 200;      // retry interval of a failed log
   int64_t checkpoint_retry_ms = 1000;  // minimum pause after a failed checkpoint
-  // While syncs take less than this, the proposing thread syncs the log itself, because a handoff
-  // to the log thread costs more (SyncPolicy). 0: never.
+  // While syncs take less than this, the proposing thread syncs the log itself, because a handoff to the log thread
+  // costs more (SyncPolicy). 0: the log thread always syncs.
   int64_t inline_sync_us = 300;
   EntryTime clock;     // the state machine's replicated clock at start
   ApplyMark last_run;  // Where the previous process crashed or hung, if it did (poison_tracker.h).
   ReadMode read_mode = ReadMode::kLease;
-  // Reads and writes wait this long for a leader. A write in doubt waits twice as long for its outcome.
+  // Reads and writes wait this long for a leader. A write whose leader was lost waits twice as long for its outcome.
   int64_t leader_wait_ms = 1500;
-  size_t forward_window_bytes = 32 << 20;      // of forwarded writes in flight
+  size_t forward_window_bytes = 32 << 20;      // limit on forwarded writes in flight
   uint64_t incarnation = 0;                    // the log's InitialState::incarnation
-  uint64_t feature_level = kBaseFeatureLevel;  // highest level of the state machine
+  uint64_t feature_level = kBaseFeatureLevel;  // highest level that the state machine supports
 
   int64_t tick_ns() const { return core.tick_ms * 1'000'000; }
   int64_t leader_wait_ns() const { return leader_wait_ms * 1'000'000; }
   int64_t outcome_wait_ns() const { return 2 * leader_wait_ns(); }
-  // Returns the leaderless time after which a node counts as isolated, and not just in an election.
+  // Returns how long a node must be without a leader to count as isolated. A shorter gap may be a normal election.
   int64_t isolated_after_ns() const {
     return std::max(outcome_wait_ns(), 2 * tick_ns() * core.election_ticks_end());
   }

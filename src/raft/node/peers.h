@@ -24,10 +24,10 @@ class Peers {
   virtual Status Forward(NodeId leader, std::string proposals) = 0;
   // Sends refusals to the node that forwarded the proposals. They are lost if the connection breaks.
   virtual void AnswerForward(NodeId origin, std::string answer) = 0;
-  // Called at start, and whenever a new membership is durable. Removed nodes must stay connected
-  // until then, because a restart could still need their votes.
+  // Sets the nodes to stay connected to. Called at start, and whenever a new membership is durable. Removed nodes must
+  // stay connected until then, because after a restart this node could still need their votes.
   virtual void MembersChanged(const Membership& membership) = 0;
-  // Sends the leader's time of the replicated clock to all members.
+  // Sends the leader's reading of the replicated clock (entry_clock.h) to all members.
   virtual void BroadcastTime(int64_t /*leader_us*/) {}
   // Asks a member how much of its log is durable. The answer goes to ReplicaProgress::OnSyncedReply.
   virtual void AskSynced(NodeId /*peer*/, LogIndex /*wanted*/) {}

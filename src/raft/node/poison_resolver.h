@@ -1,5 +1,5 @@
-// Ends this node's hold at a poison record (poison_tracker.h). It exchanges reports with the other members, and acts on
-// the verdict: a leader voids the record or hands over, and a follower asks for a snapshot.
+// Gets this node past a poison record, at which it has stopped applying (poison_tracker.h). Exchanges reports with the
+// other members, and acts on them: a leader voids the record or hands over, and a follower asks for a snapshot.
 #pragma once
 
 #include <atomic>
@@ -35,20 +35,20 @@ class PoisonResolver {
   void Tick() KIWI_EXCLUDES(mu_);
   // Ignores a malformed report.
   void OnReport(NodeId from, std::string_view bytes) KIWI_EXCLUDES(mu_);
-  // Voids the record on an operator's request, and waits for the commit. Errors: kNotLeader; kBusy:
-  // try again; kInvalidArgument: this node is not stuck there, or a voter has got further;
-  // kAborted: the outcome is unknown.
+  // Makes all nodes skip the record at `position`, on an operator's request, and waits for the commit. Errors:
+  // kNotLeader; kBusy: try again; kInvalidArgument: this node is not stuck there, or a voter has got further; kAborted:
+  // the outcome is unknown.
   Status Void(RecordPosition position) KIWI_EXCLUDES(mu_);
 
-  // Returns true while this node is stuck or spoiled, and so must refuse clients.
+  // Returns true while a poison record keeps this node from applying commands, so that it must refuse clients.
   bool holds() const { return holds_.load(); }
-  // Returns true if this node leads and is on hold, but may not void the record without an operator or more reports.
+  // Returns true if this leader is stopped by a poison record, and needs an operator or more reports to void it.
   bool waits() const { return holds() && waits_.load(); }
-  // Returns true while the host should set StateTrust::kReplace.
+  // Returns true if only a snapshot can get this node past the poison record. The host then sets StateTrust::kReplace.
   bool needs_snapshot() const { return holds() && needs_snapshot_.load(); }
   // Returns the position of the record at which this node is stuck, or an empty string.
   std::string StuckAt() const KIWI_EXCLUDES(mu_);
-  // Explains the hold to an operator. Returns an empty string if there is none.
+  // Tells an operator why this node applies no commands. Returns an empty string if it does apply them.
   std::string Explain() const KIWI_EXCLUDES(mu_);
 
  private:
@@ -58,7 +58,7 @@ class PoisonResolver {
   };
 
   PoisonReport OwnReport() const KIWI_REQUIRES(mu_);
-  // Includes this node's own report.
+  // Returns the reports that are younger than kReportLifeNs, and this node's own.
   std::map<NodeId, PoisonReport> FreshReports() const KIWI_REQUIRES(mu_);
   void Resolve(Core& core) KIWI_EXCLUDES(mu_);
   Status ProposeWithConsent(Core& core, RecordPosition position) KIWI_EXCLUDES(mu_);

@@ -14,7 +14,8 @@ namespace {
 constexpr uint32_t kFailuresMax = 2;
 constexpr RecordPosition kNoBound = {.index = std::numeric_limits<LogIndex>::max()};
 
-// Returns true if the entry may drop a member's disk: a removal, a new log (kAddLearner), or the end of a joint change.
+// Returns true if the entry may remove a member or replace its disk: a kRemove or kAddLearner step, or the end of a
+// joint configuration.
 bool MayDropDisk(const Entry& entry) {
   if (entry.type != EntryType::kConfChange) return false;
   const Result<ConfChange> change = DecodeConfChange(entry.bytes());
@@ -30,7 +31,8 @@ bool IsAhead(const PoisonReport& other, const PoisonReport& own, const Hold& hol
   return other.applied >= hold.position.index || other.stuck > hold.position;
 }
 
-// Returns why the member's report does not count, or an empty string. `report` may be null.
+// Returns why this member's report prevents voiding the record, or "" if it does not. `report` is null for a silent
+// member.
 std::string_view FindGap(const PoisonReport* report, const PoisonReport& own, const Hold& hold) {
   if (report == nullptr) return KIWI_MUTANT(kVoidIgnoresSilent) ? "" : "does not answer";
   if (IsAhead(*report, own, hold)) return "has got past it";
@@ -43,8 +45,8 @@ std::string_view FindGap(const PoisonReport* report, const PoisonReport& own, co
 
 ApplyMark MarkRule::Failure(RecordPosition position, Term term, bool certain) const {
   ApplyMark mark = idle;
-  // Memory may run out at a different record each time, so an earlier crash counts as a repeat. Two
-  // kills in different records do not.
+  // A crash (`certain`) at or before the last run's record counts as a repeat, because memory may run out at a
+  // different record each time. A run that was killed in a slow record counts only if the record is the same.
   const bool again = certain ? position <= last_run.position : position == last_run.position;
   mark.position = position;
   mark.term = term;
@@ -72,7 +74,7 @@ PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membe
       const Member* const member = membership.Find(id);
       const auto found = reports.find(id);
       const PoisonReport* report = found == reports.end() ? nullptr : &found->second;
-      // A wiped member knows nothing of what its old disk has finished.
+      // Ignore a report from a replaced disk: the member cannot know which records its old disk has finished.
       if (report != nullptr && id != self && member != nullptr && member->incarnation != 0 &&
           member->incarnation != report->incarnation) {
         report = nullptr;
@@ -97,7 +99,7 @@ PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membe
   return verdict;
 }
 
-// Waits for all entries that the leader has applied, because they may include a void entry.
+// The follower first waits for all entries that the leader has applied, because one of them may void the record.
 bool NeedsSnapshot(const Hold& hold, LogIndex seen, const PoisonReport& leader) {
   return leader.applied >= hold.position.index && seen >= leader.applied;
 }
@@ -116,8 +118,8 @@ PoisonTracker::PoisonTracker(const ApplyMark& last_run, LogIndex applied, LogInd
 
 MarkRule PoisonTracker::rule() const {
   MarkRule rule{.idle = stuck_ ? last_run_ : ApplyMark(), .last_run = last_run_, .bound = bound_};
-  // Without proof the node has promised nothing, so a restart retries the record, perhaps with more
-  // memory.
+  // The next run stays stuck only if this node may have told its peers that it never finished the record (`proof`).
+  // Otherwise a restart retries the record, perhaps with more memory.
   rule.idle.stuck = rule.idle.proof && !KIWI_MUTANT(kPromiseBroken);
   rule.idle.void_index = void_index_;
   rule.idle.void_term = void_term_;

@@ -13,9 +13,9 @@
 //   it. The leader logs a void entry, and all nodes skip P. On less evidence, only an operator may
 //   void P.
 //
-// No checkpoint ends between a record and its void entry. So a node that meets a void entry for a
-// record that it has applied must have finished that record. Its state is spoiled, and it holds
-// until a snapshot replaces the state.
+// No checkpoint ends between a record and its void entry. So if a node meets a void entry for a record that its state
+// already covers, it must have executed that record. Its state is then "spoiled", and it stays on hold until a snapshot
+// replaces the state.
 //
 // Nothing in this file does I/O, reads a clock or is thread-safe.
 #pragma once
@@ -34,19 +34,19 @@
 
 namespace kiwi::raft {
 
-// State that one run of a node leaves for the next.
+// The data on crashes and hangs in apply that one run (process lifetime) of a node stores for the next.
 struct ApplyMark {
   RecordPosition position;  // The record in which the run has failed.
   Term term = 0;            // The term of its entry.
   uint32_t failures = 0;    // Consecutive runs that failed without getting further.
   bool stuck = false;       // The next run must not try the record.
   bool proof = false;       // No run has finished the record.
-  // The newest void entry. A run scans ahead to it before applying anything.
+  // Index and term of the newest entry that voids a record. The next run scans ahead to it before applying anything.
   LogIndex void_index = 0;
   Term void_term = 0;
 };
 
-// Tells the host which mark to store at any moment.
+// Tells the host which ApplyMark to store: `idle` normally, and Failure() when a record crashes or hangs.
 struct MarkRule {
   ApplyMark idle;  // The mark to store unless a record fails.
   ApplyMark last_run;
@@ -64,13 +64,13 @@ struct RecordSummary {
 
 // The reason why a node applies no commands.
 struct Hold {
-  // The record at which the node is stuck, or the void entry if it is only spoiled.
+  // The record at which the node is stuck. If the node has instead executed a voided record, the entry that voided it.
   RecordPosition position;
   RecordSummary record;
   bool disk_left = false;  // A member may have been removed or replaced since the record.
 };
 
-// Sent to all members by a node on hold. The others answer with their own reports.
+// A node's state regarding a poison record. A stopped node sends it to all members, which answer with their own.
 struct PoisonReport {
   uint64_t incarnation = 0;
   LogIndex applied = 0;
@@ -80,8 +80,8 @@ struct PoisonReport {
   bool spoiled = false;
 
   bool holds() const { return stuck.index != 0 || spoiled; }
-  // Returns a copy with `applied` set to `index`. Leaves `applied` unset if the node is on hold or has not applied its
-  // newest void entry, because a snapshot from such a node would end no peer's hold.
+  // Returns a copy with `applied` set to `index`. Leaves `applied` unset if the node has stopped applying, or has not
+  // yet applied the entry at `void_index`, because its snapshot would not get a peer past the poison record.
   PoisonReport WithApplied(LogIndex index, LogIndex void_index) const;
   static auto Fields(auto& r) {
     return std::tie(r.incarnation, r.applied, r.stuck.index, r.stuck.record, r.term, r.proof,
@@ -90,44 +90,46 @@ struct PoisonReport {
 };
 
 struct PoisonVerdict {
-  std::vector<NodeId> ahead;  // Voters that have got further. One of them should lead.
+  std::vector<NodeId> ahead;  // Voters that have got past the record. One should lead.
   std::string obstacle;       // Why only an operator may void the record; empty if the leader may.
 };
 
-// Judges the hold of node `self`, whose own report must be among `reports`. Only a leader that has
-// seen its whole log may act on the verdict.
+// Decides from the members' reports whether the record at which node `self` has stopped may be voided. `reports` must
+// include the report of `self`. Only a leader that has applied or skipped its whole log may act on the verdict.
 PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membership,
                           const std::map<NodeId, PoisonReport>& reports);
-// Returns true if only a snapshot of this leader can end the hold of a follower that has seen the log up to `seen`.
+// Returns true if a stopped follower, which has seen the log up to `seen`, can continue only from its leader's
+// snapshot.
 bool NeedsSnapshot(const Hold& hold, LogIndex seen, const PoisonReport& leader);
 
-// Follows the committed entries of one run.
+// Watches the committed entries during one run of the node, and decides whether they may be applied.
 class PoisonTracker {
  public:
   PoisonTracker() = default;
-  // The state contains the entries up to `applied`. `log_complete` is false if the log may have
-  // lost entries.
+  // `applied` is the state machine's index at start. `log_complete` is false if the log may have lost entries.
   PoisonTracker(const ApplyMark& last_run, LogIndex applied, LogIndex last_index,
                 bool log_complete);
 
-  // The host must store rule().idle durably before it applies an entry or sends a proof. It must
-  // store it again after each of the methods below, unless OnCommitted returns false.
+  // Returns the marks to store. The host must store rule().idle durably before it applies an entry or sends a report
+  // with `proof`. It must store it again after each On...() call below, unless OnCommitted returns false.
   MarkRule rule() const;
   // Call once for each committed entry, in order, before it is applied or skipped. The host must
   // skip the record that the entry voids. Returns true if the mark must be stored again.
   bool OnCommitted(const Entry& entry, LogIndex applied);
   void OnSnapshot(const SnapshotMeta& meta);
-  // Report whether the log has all entries that this node ever applied. While it may not, a failure is no proof.
+  // Report whether the log has all entries that this node ever applied. If it may not, an earlier run may have finished
+  // any record, so a failure never sets ApplyMark::proof.
   void OnLogComplete(LogIndex last_index);
   void OnLogIncomplete();
-  // Stops applying for good. The cluster asks a removed node for no report, so that node must finish no later record.
+  // Stops applying permanently, because this node was removed. The cluster voids records without asking removed nodes,
+  // so this node must not execute any later record.
   void OnRemoved();
   // Describes the record at which this node is stuck.
   void SetRecord(RecordSummary record) { record_ = std::move(record); }
 
   // Returns false while the host must skip entries.
   bool may_apply() const { return !stuck_ && !spoiled_ && !removed_ && !LooksAhead(); }
-  // Returns false between a record and its void entry.
+  // Returns false if `applied` lies between a voided record and the entry that voids it.
   bool MayCheckpoint(LogIndex applied) const;
   bool log_complete() const { return log_complete_; }
   LogIndex seen() const { return seen_index_; }
@@ -148,9 +150,9 @@ class PoisonTracker {
   Term seen_term_ = 0;
   LogIndex void_index_ = 0;
   Term void_term_ = 0;
-  // Lowest index of an entry with a voided record whose void entry is not applied yet. 0: none so far.
+  // Index of the first voided record whose void entry is not applied yet, or 0 if no record was voided.
   LogIndex first_voided_ = 0;
-  bool stuck_ = false;  // At last_run_.position.
+  bool stuck_ = false;  // True if stuck at the record last_run_.position.
   bool spoiled_ = false;
   bool removed_ = false;
   bool disk_left_ = false;

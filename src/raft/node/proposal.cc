@@ -29,7 +29,7 @@ size_t ProposalQueue::NextLevel() {
   return next;
 }
 
-// Counts the proposal, and returns the queue that it belongs in.
+// Updates the counters for a proposal that is about to be queued, and returns the queue that it belongs in.
 std::deque<Proposal*>& ProposalQueue::Admit(const Proposal& proposal) {
   remote_ += proposal.remote();
   if (proposal.bulk()) return bulk_;
@@ -85,7 +85,7 @@ ProposalQueue::Taken ProposalQueue::Take(size_t max_bytes, Bulk bulk, std::vecto
   return taken;
 }
 
-// Returns the bytes taken.
+// Moves ordinary (not bulk) proposals to `out`, and returns the size of their records.
 size_t ProposalQueue::TakeOthers(size_t max_bytes, size_t lower_max, std::vector<Proposal*>* out,
                                  Taken* taken) {
   size_t bytes = 0;

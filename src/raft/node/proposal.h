@@ -46,8 +46,8 @@ struct LogTimes {
   uint64_t committed = 0;  // This node learned of the commit.
 };
 
-// The records of one connection's batch (entry_codec.h), in order. Its owner keeps it alive until
-// the state machine has applied it or Failed was called. Exactly one of the two happens.
+// A write to be replicated: the records of one connection's batch (entry_codec.h), in order. Its owner keeps it alive
+// until the state machine has applied it or Failed was called. Exactly one of the two happens.
 class Proposal {
  public:
   virtual ~Proposal() = default;
@@ -57,9 +57,9 @@ class Proposal {
   virtual runtime::Priority priority() const = 0;
   // Returns true if applying the proposal may take so long that a net loop must not do it.
   virtual bool slow() const = 0;
-  // Returns true for a piece of a large value. Such a proposal waits while the log is crowded.
+  // Returns true for a piece of a large value. Such a proposal waits while the log is nearly full.
   virtual bool bulk() const { return false; }
-  // Returns false for the server's own writes. Their priority does not cause lower priorities to be throttled.
+  // Returns false for the server's own writes. Unlike a client's, they never cause lower priorities to be throttled.
   virtual bool has_client() const { return true; }
   // Returns an estimate of the bytes that applying the proposal adds to the state.
   virtual uint64_t growth() const { return 0; }
@@ -103,22 +103,21 @@ class ProposalQueue {
   // Makes Push and PushFront fail from now on. Call at shutdown, when nobody would take new proposals out.
   void Close() KIWI_EXCLUDES(mu_);
   enum class Bulk : uint8_t { kLeave, kTake };
-  // How Take treated throttled proposals: those less urgent than some proposal of the last second.
+  // Take's report on throttled proposals: those of a lower priority than some client has used in the last second.
   struct Taken {
-    size_t lower_bytes = 0;    // bytes taken
+    size_t lower_bytes = 0;    // bytes of the throttled proposals taken
     bool lower_waits = false;  // Some were left because of `lower_max`.
   };
-  // Takes proposals until their records reach `max_bytes`, and at least one if there is any.
-  // Bulk::kTake adds at least one bulk proposal, and exactly one if ordinary proposals were taken, because those
-  // would have to wait for the larger write. Throttled proposals get
-  // about `lower_max` bytes, unless weights are set.
+  // Takes proposals until their records reach `max_bytes`, and at least one if there is any. Throttled proposals (see
+  // Taken) get about `lower_max` bytes, unless weights are set. Bulk::kTake adds at least one bulk proposal, but only
+  // one if ordinary proposals were taken, so that a large write does not delay them.
   Taken Take(size_t max_bytes, Bulk bulk, std::vector<Proposal*>* out, size_t lower_max = SIZE_MAX)
       KIWI_EXCLUDES(mu_);
   void TakeAll(std::vector<Proposal*>* out) KIWI_EXCLUDES(mu_);
   // Takes the proposals that other nodes have forwarded.
   void TakeRemote(std::vector<Proposal*>* out) KIWI_EXCLUDES(mu_);
   bool empty() const KIWI_EXCLUDES(mu_);
-  // Returns true if Take would find a proposal. With `only_urgent`, throttled proposals do not count.
+  // Returns true if Take would find a proposal. With `only_urgent`, ignores throttled proposals (see Taken).
   bool Has(Bulk bulk, bool only_urgent = false) const KIWI_EXCLUDES(mu_);
   size_t size() const KIWI_EXCLUDES(mu_);
 

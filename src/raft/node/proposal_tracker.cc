@@ -75,7 +75,7 @@ std::optional<AppendedEntry> ProposalTracker::OnCommitted(Term term, LogIndex in
   return std::nullopt;
 }
 
-// A snapshot does not reveal whether it contains this node's entries.
+// The outcome of the entries up to `index` is unknown: the snapshot may contain them, or another leader's instead.
 void ProposalTracker::OnSnapshotAccepted(LogIndex index, Outcomes* outcomes) {
   if (KIWI_MUTANT(kSnapshotKeepsAppended)) return;
   for (; !appended_.empty() && appended_.front().entry.index <= index; appended_.pop_front()) {
@@ -136,7 +136,7 @@ void ProposalTracker::OnResent(std::span<const SequencedProposal> sent) {
   must_resend_ = false;
 }
 
-// The leader may have accepted one copy of a proposal and refused the other.
+// A refusal of a resent proposal is ignored, because the leader may have accepted the other copy.
 Proposal* ProposalTracker::OnRefused(uint64_t sequence) {
   const auto found = forwarded_.find(sequence);
   if (found == forwarded_.end()) return nullptr;
@@ -152,7 +152,7 @@ Proposal* ProposalTracker::OnApplying(uint64_t sequence) {
   return found == forwarded_.end() ? nullptr : Remove(found);
 }
 
-// All entries before `term` are applied now, so a proposal that is still open from an earlier term can never commit.
+// All entries of terms before `term` are applied now, so a proposal still tracked from such a term can never commit.
 void ProposalTracker::OnApplied(Term term, Outcomes* outcomes) {
   if (KIWI_MUTANT(kRetryBeforeApply)) term = term_;
   if (term > 0 && !KIWI_MUTANT(kForwardNeverRetried))

@@ -26,16 +26,16 @@ namespace kiwi::raft {
 struct AppendedEntry {
   Term term = 0;
   LogIndex index = 0;
-  // In the order of their records. The state machine runs these instead of decoding the entry, so
-  // the list is either complete or empty.
+  // The entry's proposals, in the order of their records. The state machine runs these instead of decoding the entry,
+  // so the list must be complete or empty.
   std::vector<Proposal*> proposals;
   bool slow = false;   // A net loop must not apply the entry.
   bool timed = false;  // Some proposal wants `times`.
   LogTimes times;
 };
 
-// A pure state machine without I/O, threads or a clock; not thread-safe. It borrows the proposals,
-// and returns each exactly once. Times are monotonic nanoseconds.
+// A pure state machine without I/O, threads or a clock; not thread-safe. It borrows the proposals, and hands each back
+// exactly once. Times are monotonic nanoseconds.
 class ProposalTracker {
  public:
   // Proposals that are no longer tracked although they were not seen to commit, oldest first.
@@ -46,7 +46,7 @@ class ProposalTracker {
 
   explicit ProposalTracker(NodeId self) : self_(self) {}
 
-  // Call when the term or the known leader changes. All open proposals are in doubt from then on.
+  // Call when the term or the known leader changes. Marks all tracked proposals as in doubt (see AbandonInDoubtSince).
   void OnLeaderChanged(Term term, NodeId leader, int64_t now_ns);
   Term term() const { return term_; }
   NodeId leader() const { return leader_; }
@@ -73,30 +73,31 @@ class ProposalTracker {
 
   // --- As a follower or former follower ---
 
-  // Numbers new proposals. They must be sent in this order, and only while must_resend() is false.
+  // Assigns sequence numbers to proposals. They must be forwarded in this order, and only while must_resend() is false.
   std::vector<SequencedProposal> AssignSequences(std::span<Proposal* const> proposals);
   // Notes that the proposals were sent to leader() for term().
   void OnForwarded(std::span<const SequencedProposal> sent);
   // Notes that messages to or from `peer` may have been lost.
   void OnLinkDown(NodeId peer, int64_t now_ns);
   bool must_resend() const { return must_resend_; }
-  // Returns the open proposals of this term that their owners still want, in their original order.
+  // Returns the unresolved proposals forwarded in this term for which WantsRetry() is true, in their original order.
   std::vector<SequencedProposal> ProposalsToResend() const;
   void OnResent(std::span<const SequencedProposal> sent);
-  // Returns the proposal that the leader has refused. Returns null if it is unknown, or was sent more than once.
+  // Stops tracking a proposal that the leader has refused, and returns it. Returns null if it is not tracked, or was
+  // sent more than once.
   Proposal* OnRefused(uint64_t sequence);
-  // Starts the deadline of all forwarded proposals, because an answer that may concern them was unreadable.
+  // Marks all forwarded proposals as in doubt, because an unreadable answer of the leader may have refused any of them.
   void OnAnswerLost(int64_t now_ns);
-  // Returns the proposal whose records are being applied, or null if it is not tracked any more.
+  // Stops tracking the forwarded proposal whose records are being applied. Returns it, or null if it is not tracked.
   Proposal* OnApplying(uint64_t sequence);
   // Call after an entry of `term` was fully applied. A snapshot does not count.
   void OnApplied(Term term, Outcomes* outcomes);
   // Call when the state machine has installed a snapshot, before it applies any later entry.
   void OnSnapshotInstalled(Term term, Outcomes* outcomes);
-  // Returns the size of the records of all open forwarded proposals.
+  // Returns the size of the records of all forwarded proposals that are still tracked.
   size_t forwarded_bytes() const { return forwarded_bytes_; }
 
-  // --- Giving up: the outcome of these proposals becomes unknown ---
+  // --- Giving up: these methods move tracked proposals to Outcomes::unknown ---
 
   void AbandonInDoubtSince(int64_t before_ns, Outcomes* outcomes);
   void AbandonAppended(Outcomes* outcomes);

@@ -99,7 +99,7 @@ bool Proposer::Batch(Core& core, const Round& round) {
   return true;
 }
 
-// Returns false if no new proposal may be sent now.
+// Resends forwarded proposals that may have been lost. Returns false if no new proposal may be forwarded now.
 bool Proposer::PrepareToForward() {
   // Refuse proposals that were forwarded to this node while it led. Their nodes retry them with the new leader.
   std::vector<Proposal*> remote;
@@ -111,7 +111,7 @@ bool Proposer::PrepareToForward() {
     return false;
   }
   if (tracker_.must_resend()) {
-    // Copy under the lock, because the applier may finish these proposals at any time.
+    // Encode without releasing mu_, because the applier could otherwise finish and free these proposals.
     const std::vector<SequencedProposal> open = tracker_.ProposalsToResend();
     if (!open.empty() &&
         !peers_->Forward(tracker_.leader(), EncodeForward(incarnation_, tracker_.term(), open))
@@ -130,7 +130,7 @@ bool Proposer::PrepareToForward() {
 Proposer::Draft Proposer::TakeDraft(ProposalQueue::Bulk bulk) {
   size_t throttled_bytes_max = SIZE_MAX;
   if (tracker_.leads()) {
-    // The flag is set before the applied index is read, so an applier that finishes now wakes the log thread.
+    // Set throttled_ before reading the applied index, so that an applier that finishes meanwhile wakes the log thread.
     throttled_ = true;
     throttled_bytes_max = throttle_.Room(parts_.applied->index());
   }
@@ -158,7 +158,8 @@ void Proposer::Append(Core& core, const Round& round, Draft draft) {
   if (const Status status = core.CanPropose(kEnvelopeBytesMax + draft.bytes); !status.ok()) {
     Requeue(draft.proposals);
     if (status.code() == StatusCode::kNotLeader) return WaitForLeader();
-    blocked_ = peers_ != nullptr;  // Without peers, the next write of the log commits entries.
+    // With peers, wait for a tick. Without peers, the next log write commits entries and so makes room.
+    blocked_ = peers_ != nullptr;
     return;
   }
 
@@ -183,7 +184,7 @@ void Proposer::Append(Core& core, const Round& round, Draft draft) {
     }
   });
 
-  // The timestamp and the forwarded proposals are valid only in their term.
+  // Copy may have released the locks. The timestamp and the forwarded proposals are valid only in their term.
   Result<ProposeResult> proposed = Status(StatusCode::kNotLeader, "the term is over");
   if (core.term() == entry.term) proposed = core.Propose(std::move(payload));
   if (!proposed.ok()) {
@@ -225,7 +226,7 @@ void Proposer::Forward(const Round& round, Draft draft) {
   tracker_.OnForwarded(numbered);
 }
 
-// A large copy releases both locks, so the caller must check the term again afterwards.
+// Runs `copy`. For a large one, releases mu_ and the core's lock meanwhile, so the caller must check the term again.
 void Proposer::Copy(const Round& round, size_t bytes, FunctionRef<void()> copy) {
   if (bytes < kLargeCopyBytes) return copy();
   mu_.Unlock();
@@ -303,7 +304,7 @@ void Proposer::OnApplied(Term term) {
   ProposalTracker::Outcomes outcomes;
   tracker_.OnApplied(term, &outcomes);
   Settle(outcomes);
-  // A former leader's refusal may have stopped the batching after the new leader became known.
+  // Resume batching, which a late refusal from the former leader may have blocked after the new leader became known.
   Unblock();
 }
 
@@ -388,7 +389,8 @@ bool Proposer::IsWorthRetrying(ProposalError refusal) {
   if (refusal != ProposalError::kStorage) {
     return refusal == ProposalError::kNotLeader || refusal == ProposalError::kShutdown;
   }
-  // A leader whose disk has failed hands over, unless no other node has a working one.
+  // A leader whose disk has failed normally hands over, so retry, but only for leader_wait_ns: all disks may have
+  // failed.
   const int64_t now_ns = parts_.clock->MonotonicNs();
   if (!leader_disk_failed_since_ns_) leader_disk_failed_since_ns_ = now_ns;
   return now_ns - *leader_disk_failed_since_ns_ < options_.leader_wait_ns();

@@ -112,7 +112,7 @@ PendingActions RaftDriver::ProcessReady() {
 }
 
 void RaftDriver::Dispatch(const PendingActions& actions) {
-  // The log's owner looks for work again after it releases the log.
+  // If a thread owns the log, no wake-up is needed: that thread looks for work again after releasing the log.
   if (actions.wake_log && !parts_.writer->owned()) parts_.writer->Wake();
   if (actions.apply) parts_.schedule_apply(actions.apply_is_fast);
   actions.reads.Notify();
@@ -123,8 +123,8 @@ void RaftDriver::TakeReady() {
   Ready ready = core_->TakeReady();
   KIWI_CHECK(peers_ != nullptr || (ready.messages.empty() && ready.messages_after_persist.empty()),
              "a node without peers has nobody to send to");
-  // Publish before sending, so that no read caused by these messages sees an older commit index
-  // here, or a lease that a handover has ended.
+  // Publish the commit index and the lease before sending. Otherwise a read that follows these messages could see an
+  // older commit index on this node, or use a lease that a leadership transfer has ended.
   PublishLease();
   NoteLeader();
   Send(std::move(ready.messages));
@@ -205,8 +205,8 @@ void RaftDriver::NoteLogState() {
            core_->commit_index(), core_->leader());
 }
 
-// A new leader builds no entry until it has applied those of earlier terms, because its timestamps
-// continue from theirs.
+// Lets a new leader build entries once it has applied those of earlier terms. It must wait for that, because its
+// timestamps continue from theirs.
 void RaftDriver::BeginLeading() {
   const Term term = core_->term();
   if (core_->role() != Role::kLeader || leading_term_ == term || parts_.applied->term() != term)
@@ -386,7 +386,7 @@ void RaftDriver::OnPersisted(LogWork work) {
     core_->OnPersisted(work.ready_number);
     Send(std::move(work.messages));
     log_work_.OnPersisted();
-    // Without peers nothing is urgent, and the owner's next TakeLogWork processes the result.
+    // Without peers no message is waiting to be sent, so leave the Ready to the caller's next TakeLogWork.
     if (peers_ != nullptr) actions = ProcessReady();
   }
   Dispatch(actions);
@@ -396,7 +396,7 @@ void RaftDriver::SetStorageStatus(const Status& status) {
   MutexLock lock(mu_);
   const bool failed_before = !std::exchange(storage_status_, status).ok();
   if (status.ok()) {
-    // Writes must be accepted before other threads can see that the log works again.
+    // Accept proposals first, so that a thread that sees storage_failed() turn false can write at once.
     parts_.proposer->SetRefusal(std::nullopt);
     storage_failed_.store(false);
     KIWI_LOG(kInfo, "the Raft log can be written again, accepting writes");
@@ -404,7 +404,7 @@ void RaftDriver::SetStorageStatus(const Status& status) {
   }
   storage_failed_.store(true);
   parts_.proposer->SetRefusal(ProposalError::kStorage);
-  // The appended entries stay in the core, and take effect if they are written later.
+  // The outcome of appended entries is unknown: they stay in the core, and take effect if they are written later.
   parts_.proposer->AbandonAppended();
   parts_.proposer->FailPending(ProposalError::kStorage);
   if (failed_before) return;
@@ -450,10 +450,12 @@ bool RaftDriver::ApplyConfChange(const Entry& entry) {
     return now != nullptr && now->incarnation != old.incarnation;
   });
   SetMembership(*next);
-  // Disconnect the old disk now, or the core would count its acknowledgements for the new one.
+  // A member has a new disk. Close its old connection now, or the core would credit the old disk's acknowledgements to
+  // the new one.
   if (replaces_disk && peers_ != nullptr) peers_->MembersChanged(membership_);
-  log_work_.AddMembership(*next);  // Peers hears of other changes once they are durable.
-  PublishLease();                  // Must happen before a new member acknowledges a write.
+  log_work_.AddMembership(*next);  // Calls MembersChanged once the membership is durable.
+  // End the lease of the old membership before a new member can acknowledge a write.
+  PublishLease();
   KIWI_LOG(kInfo, "membership changed index={} voters={} learners={}", entry.index,
            membership_.voters.size(), membership_.learners.size());
   return removed;

@@ -31,9 +31,9 @@ namespace kiwi::raft {
 // The next thing to apply: a committed entry, or a snapshot.
 struct Committed {
   Entry entry;
-  // Set if this node built the entry.
+  // The entry's proposals, if this node built the entry as leader.
   std::optional<AppendedEntry> own;
-  // If set, `snapshot` must be installed, and there is no entry.
+  // If not null, the received data of `snapshot`, which must be installed. `entry` is then unused.
   std::shared_ptr<SnapshotStage> stage;
   SnapshotMeta snapshot;
 
@@ -41,7 +41,7 @@ struct Committed {
   bool fast() const { return own && !own->slow; }
 };
 
-// Work caused by a call of the core. Dispatch performs it after all locks are released.
+// Follow-up work from a call into the core. RaftDriver::Dispatch performs it after all locks are released.
 struct PendingActions {
   bool wake_log = false;
   bool apply = false;
@@ -53,7 +53,7 @@ struct PendingActions {
 // Thread-safe.
 class RaftDriver {
  public:
-  // All of these must outlive the driver.
+  // The objects pointed to must outlive the driver.
   struct Parts {
     const LogReader* log = nullptr;
     Clock* clock = nullptr;
@@ -65,7 +65,7 @@ class RaftDriver {
     // Asks another thread to apply committed entries. A net loop may do so if they are `fast`.
     std::function<void(bool fast)> schedule_apply;
   };
-  // Limits what the log's owner is willing to do in one call of TakeLogWork.
+  // The work that the caller of TakeLogWork, the log's current owner, is willing to do.
   struct WorkLimits {
     bool any_work = true;
     bool writes = true;          // If false, only messages are taken.
@@ -85,19 +85,19 @@ class RaftDriver {
   bool stopping() const { return stopping_.load(); }
   bool has_peers() const { return peers_ != nullptr; }
 
-  // Runs `change` under the lock, after any missed ticks, and then processes the resulting Readys.
+  // Runs `change` under the lock, after passing any missed ticks to the core, and then processes the resulting Readys.
   void Update(FunctionRef<void(Core&)> change) KIWI_EXCLUDES(mu_);
   // Runs `look` under the lock. The membership is at least as new as the applied entries.
   void Inspect(FunctionRef<void(const Core&, const Membership&)> look) const KIWI_EXCLUDES(mu_);
   void Dispatch(const PendingActions& actions) KIWI_EXCLUDES(mu_);
   NodeId leader() const { return leader_.load(std::memory_order_acquire); }
   ClusterStats stats() const KIWI_EXCLUDES(mu_);
-  // Returns the longest time from building to committing a timed entry since the last call.
+  // Returns the longest commit latency among the sampled entries since the last call.
   int64_t TakeSlowestCommitNs() { return slowest_commit_ns_.Take(); }
 
   // --- Inputs of the core ---
-  // Passes the ticks that are due. Returns true, once per index, if a follower needs a new
-  // checkpoint.
+  // Passes the due ticks to the core. Returns true if a checkpoint must be written because a follower needs a newer
+  // snapshot, but only once for each needed index.
   bool Tick() KIWI_EXCLUDES(mu_);
   void Step(Message message) KIWI_EXCLUDES(mu_);
   // Offers the core a received snapshot with the message that announced it. Calls NotTaken on the
@@ -110,7 +110,7 @@ class RaftDriver {
   // entries and writes checkpoints. May be called before Open, but not from a method of Peers.
   void Retire() KIWI_EXCLUDES(mu_);
   bool retired() const { return retired_.load(); }
-  // Fails the waiting reads and proposals, because no other node will answer them.
+  // Fails all waiting reads and all queued or forwarded proposals. Call when no other node will answer them.
   void RefuseClients() KIWI_EXCLUDES(mu_);
   // See Core::ProposeConfChange. The change takes effect when the returned index is applied, unless
   // an entry of another term has replaced it.
@@ -170,9 +170,10 @@ class RaftDriver {
   Membership membership_ KIWI_GUARDED_BY(mu_);
   LogWorkBuilder log_work_ KIWI_GUARDED_BY(mu_);
   std::deque<Committed> committed_ KIWI_GUARDED_BY(mu_);
-  std::shared_ptr<SnapshotStage> offered_ KIWI_GUARDED_BY(mu_);  // set during OfferSnapshot
+  // the snapshot's data during OfferSnapshot
+  std::shared_ptr<SnapshotStage> offered_ KIWI_GUARDED_BY(mu_);
   ClusterMeter meter_ KIWI_GUARDED_BY(mu_);
-  bool diverged_ KIWI_GUARDED_BY(mu_) = false;  // As last logged.
+  bool diverged_ KIWI_GUARDED_BY(mu_) = false;  // The value that NoteLogState last saw.
   Status storage_status_ KIWI_GUARDED_BY(mu_);
   Term term_ KIWI_GUARDED_BY(mu_) = 0;          // as last reported to the proposer
   Term leading_term_ KIWI_GUARDED_BY(mu_) = 0;  // last term in which this node may build entries

@@ -79,7 +79,7 @@ void ReadQueue::TakeAll(std::vector<ReadWaiter*>* out) {
 
 namespace {
 
-// Once a read knows its index, it waits this many leader timeouts for the node to apply it.
+// Once a read knows its index, it waits this many times leader_wait_ms for the node to apply that index.
 constexpr int64_t kCatchUpFactor = 20;
 
 }  // namespace
@@ -89,7 +89,7 @@ void FinishedReads::Notify() const {
   for (ReadWaiter* const waiter : refused) waiter->ReadRefused();
 }
 
-// A refresh is due once the proof is half as old as `staleness_ns` allows, so that readers rarely wait for one.
+// Requests a refresh once the last confirmation is older than half of `staleness_ns`, so that readers rarely wait.
 ReadIndexTracker::Freshness ReadIndexTracker::CheckFreshness(int64_t staleness_ns) {
   const int64_t fresh_ns = fresh_ns_.load(std::memory_order_acquire);
   if (fresh_ns == ReadQueue::kNever) return Freshness::kStale;
@@ -141,7 +141,7 @@ void ReadIndexTracker::TakeFinished(const Core& core, FinishedReads* finished) {
     fresh_ns_.store(queue_.fresh_ns(), std::memory_order_release);
     refreshing_ = false;
   }
-  // A core that cannot read its log hands out no more entries.
+  // A core that cannot read its log hands out no more entries, so refuse the reads that wait for entries to be applied.
   if (!core.error().ok())
     queue_.TakeBehind(std::numeric_limits<int64_t>::max(), &finished->refused);
 }

@@ -38,8 +38,8 @@ class ReadWaiter {
   virtual bool patient() const { return true; }
 };
 
-// Guarded by its owner's lock. Its size is bounded, because each connection has one read at a time,
-// and refreshes ask one question at a time. Times are monotonic nanoseconds.
+// Holds reads until their index is confirmed and applied. A "question" is one ReadIndex request. Guarded by its owner's
+// lock. The size is bounded, because each connection has one read at a time. Times are monotonic nanoseconds.
 class ReadQueue {
  public:
   static constexpr int64_t kNever = std::numeric_limits<int64_t>::min();
@@ -51,26 +51,26 @@ class ReadQueue {
 
   void Add(ReadWaiter* waiter, int64_t now_ns) { new_.push_back({waiter, now_ns}); }
   bool empty() const { return new_.empty() && asked_.empty() && confirmed_.empty(); }
-  // Requests a question even if no read is waiting, to prove that the state is fresh. Does nothing
-  // while one is outstanding.
+  // Asks for a ReadIndex request even if no read is waiting, to advance fresh_ns(). Does nothing while a request is
+  // outstanding.
   void Refresh() { refresh_ = asked_.empty(); }
-  // Returns true if a read or a refresh needs a question, and not too many questions are unanswered.
+  // Returns true if a read or a refresh needs a ReadIndex request, and not too many requests are unanswered.
   bool WantsToAsk() const {
     return (!new_.empty() && asked_.size() < kQuestionsMax) || (refresh_ && asked_.empty());
   }
-  // Notes that the answer to `token` will cover all new reads. `now_ns` must be read before the question is sent.
+  // Assigns all new reads to the ReadIndex request `token`. `now_ns` must be read before the request is sent.
   void Asked(uint64_t token, int64_t now_ns);
   void Answered(uint64_t token, LogIndex index);
-  // Notes that the question was lost, so that its reads ask again.
+  // Notes that the ReadIndex request `token` was lost. Its reads wait for the next request.
   void Dropped(uint64_t token);
-  // Confirms all new reads without a question, because the leader held a lease at `now_ns`.
+  // Confirms all new reads at `index` without a ReadIndex request, because this leader held a lease at `now_ns`.
   void ConfirmNew(LogIndex index, int64_t now_ns);
   void TakeReady(LogIndex applied, std::vector<Ready>* out);
-  // Returns a time before which all acknowledged writes are in the applied state, or kNever.
+  // Returns a time such that all writes acknowledged before it are applied on this node, or kNever.
   int64_t fresh_ns() const { return fresh_ns_; }
-  // Takes the reads that arrived before `since_ns` and are unanswered or not patient.
+  // Takes the reads that arrived before `since_ns`, and either have no confirmed index yet or are not patient().
   void TakeLate(int64_t since_ns, std::vector<ReadWaiter*>* out);
-  // Takes reads that arrived before `since_ns` and whose answer this node has not applied yet.
+  // Takes the reads that arrived before `since_ns`, and still wait for this node to apply their confirmed index.
   void TakeBehind(int64_t since_ns, std::vector<ReadWaiter*>* out);
   void TakeAll(std::vector<ReadWaiter*>* out);
 
@@ -110,7 +110,7 @@ struct FinishedReads {
   void Notify() const;
 };
 
-// Connects the queue to the core, and publishes the lease for reads that need no lock.
+// Connects the ReadQueue to the core. Also publishes the lease in atomics, so that ReadAllowed needs no lock.
 class ReadIndexTracker {
  public:
   // The collaborators must outlive the tracker.
@@ -124,7 +124,7 @@ class ReadIndexTracker {
     if (until_ns == kAlways) return true;
     return until_ns != 0 && applied_->index() >= commit_index() && clock_->MonotonicNs() < until_ns;
   }
-  // kRefreshDue means fresh, and obliges the caller to call Refresh.
+  // kRefreshDue means that the state is fresh, but will soon be stale. The caller must then call Refresh.
   enum class Freshness : uint8_t { kStale, kFresh, kRefreshDue };
   // Tells whether this node has applied all writes that were acknowledged more than `staleness_ns` ago.
   Freshness CheckFreshness(int64_t staleness_ns);
@@ -135,10 +135,11 @@ class ReadIndexTracker {
 
   // --- For the driver, under the core's lock ---
   void Add(ReadWaiter* waiter) { queue_.Add(waiter, clock_->MonotonicNs()); }
-  // Renews the proof of freshness even if no read is waiting.
+  // Asks for a ReadIndex request even if no read is waiting, so that CheckFreshness keeps succeeding.
   void Refresh() { queue_.Refresh(); }
   bool WantsToAsk() const { return queue_.WantsToAsk(); }
-  // Asks the core for the index that new reads must see. All due ticks must have been passed.
+  // Asks the core for the index that new reads must see. The core must have received all due ticks, which time its
+  // lease.
   void Ask(Core& core);
   void OnAnswers(const Ready& ready);
   // Publishes the commit index and the lease. `tick_base_ns` is the monotonic time of tick 0.
@@ -152,7 +153,8 @@ class ReadIndexTracker {
   // Value of read_until_ns_ for a sole member. Its reads check neither a lease nor the commit index, because no other
   // node acknowledges writes.
   static constexpr int64_t kAlways = std::numeric_limits<int64_t>::max();
-  // Value for a sole voter with learners. Learners acknowledge writes too, so reads still check the commit index.
+  // Value of read_until_ns_ for a sole voter with learners. Learners reply to clients' writes too, so reads must still
+  // wait until the commit index is applied.
   static constexpr int64_t kWhileVotingAlone = kAlways - 1;
 
   const NodeOptions& options_;

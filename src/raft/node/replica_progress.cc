@@ -60,7 +60,7 @@ void ReplicaProgress::AskSynced(LogIndex wanted) {
 
 LogIndex ReplicaProgress::OwnSyncedIndex(LogIndex wanted) {
   if (!log_on_disk()) return 0;
-  // An uncommitted entry may still be replaced.
+  // Count only committed entries, because an uncommitted one may still be replaced.
   const LogIndex index = std::min(writer_->synced(), reads_->commit_index());
   if (index < wanted) writer_->WantSync();
   return index;

@@ -28,8 +28,8 @@ class SnapshotReader {
  public:
   virtual ~SnapshotReader() = default;
 
-  // Returns the view's metadata. It may be older than the log's own snapshot, so the message that offers the
-  // snapshot must contain this one.
+  // Returns the metadata of the checkpoint being read. It may be older than the log's current snapshot, so the
+  // kSnapshot message must carry this metadata and not the log's.
   virtual const SnapshotMeta& meta() const = 0;
   // Returns the id of the stream, which differs for each reader. A receiver can resume only a stream with the same
   // id.
@@ -41,9 +41,9 @@ class SnapshotReader {
   virtual Result<std::string> Read(uint64_t position) = 0;
 };
 
-// Writes an incoming state beside the current one. Destroying an unfinished stage removes its
-// files. After a successful Finish they stay until the next start, because the log may already
-// refer to them, unless NotTaken was called. Not thread-safe.
+// Writes an incoming snapshot to disk, beside the current state. Destroying an unfinished stage removes its files.
+// After a successful Finish the log may refer to the files, so they stay until the next start, unless NotTaken was
+// called. Not thread-safe.
 class SnapshotStage {
  public:
   virtual ~SnapshotStage() = default;
@@ -68,8 +68,7 @@ class SnapshotStage {
   virtual Status Finish() = 0;
   // Returns LogBatch::state_dir for the batch that records the snapshot. It is valid after Finish.
   virtual const std::string& state_dir() const = 0;
-  // Call after Finish if the log does not name this stage and never will. Its files are then
-  // removed with the stage.
+  // Makes the destructor remove the snapshot's files. Call after Finish if the log will never refer to them.
   virtual void NotTaken() {}
 };
 
@@ -94,8 +93,8 @@ class AppliedState {
   std::atomic<uint64_t> feature_level_{kBaseFeatureLevel};
 };
 
-// Called by a running checkpoint after each chunk, with the uncompressed bytes saved so far.
-// Returns the nanoseconds for which it should pause; it may ask again meanwhile.
+// Called by a running checkpoint after each chunk, with the uncompressed bytes saved so far. Returns the nanoseconds
+// for which the checkpoint should pause. The checkpoint may call it again during the pause.
 using CheckpointPace = std::function<int64_t(uint64_t saved_bytes)>;
 
 class StateMachine {
@@ -139,16 +138,15 @@ class StateMachine {
   // --- Poison records. Optional, and serialised with Apply. Without these methods, a poison record
   // stops the node at every start. ---
 
-  // Stores rule.idle durably, and keeps the rule for a failure in Apply. After an error the node applies nothing, and
-  // calls again.
+  // Stores rule.idle durably, and keeps `rule` to store rule.Failure() if Apply crashes or hangs. After an error the
+  // node applies nothing, and retries this call.
   virtual Status StoreMark(const MarkRule& /*rule*/) { return {}; }
-  // Describes a record of the entry, given as RecordPosition::record.
+  // Describes one record of the entry. `record` is its number, as in RecordPosition::record.
   virtual RecordSummary Summarize(const Entry& /*entry*/, uint64_t /*record*/) const { return {}; }
   // Makes Apply skip a record of a later entry.
   virtual void Void(RecordPosition /*position*/) {}
 
-  // --- Snapshots. Optional, but a node that needs compacted entries cannot catch up without them.
-  // ---
+  // --- Snapshots. Optional, but a node that needs compacted entries cannot catch up without them. ---
 
   // Opens the last durable checkpoint for reading in chunks of at most `chunk_bytes`, or returns
   // kUnavailable if there is none. Thread-safe. The state machine must outlive the reader.
@@ -159,10 +157,9 @@ class StateMachine {
   virtual Result<std::unique_ptr<SnapshotStage>> StageSnapshot() {
     return Status(StatusCode::kUnavailable, "this state machine takes no snapshots");
   }
-  // Replaces the state with the finished stage, which cannot be used again. Called in place of
-  // Apply; the next entry is the one after stage.meta().index. The log has already synced the
-  // stage's meta() and state_dir() in one batch, so after a crash the node starts with the new
-  // state.
+  // Replaces the state with the snapshot in `stage`, which must be finished and cannot be used again. Called in place
+  // of Apply; the next entry is the one after stage.meta().index. The log has already synced the stage's meta() and
+  // state_dir() in one batch, so after a crash the node starts with the new state.
   //
   // A running checkpoint finishes its current chunk and returns kAborted. The old state is freed
   // before the new one is loaded. This takes as long as a restart, and reads wait meanwhile.

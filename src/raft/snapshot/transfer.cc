@@ -37,7 +37,7 @@ class RateLimiter {
   int64_t filled_ns_ = -1;
 };
 
-// Sends one stream per peer, in turn, within a common rate. Transfer thread only.
+// Sends snapshots to all peers round-robin, under one shared rate limit. Transfer thread only.
 class SnapshotSender {
  public:
   static constexpr int64_t kForever = -1;
@@ -48,7 +48,7 @@ class SnapshotSender {
   void Begin(Message message);
   void CancelAll() { peers_.clear(); }
   void OnAck(NodeId from, std::string_view payload);
-  // The stream to the peer broke, or the peer violates the protocol.
+  // Fails the current attempt. Call when the stream to the peer breaks, or the peer violates the protocol.
   void OnBroken(NodeId peer, const Status& why);
   // Sends at most one chunk to each peer, and checks timeouts. Returns the milliseconds until the
   // next call is needed if no ack arrives, or kForever when idle.
@@ -78,8 +78,8 @@ class SnapshotSender {
     // kKept: when to drop the reader. kBackoff: when to begin. Otherwise: when an ack is overdue
     // (in kStreaming, only while chunks are unconfirmed).
     int64_t due_ms = 0;
-    int64_t backoff_ms = 0;     // after the last failure
-    int64_t not_before_ms = 0;  // end of that pause
+    int64_t backoff_ms = 0;     // length of the pause after the last failure
+    int64_t not_before_ms = 0;  // when backoff_ms has passed
     bool progressed = false;    // a chunk was accepted in this attempt
     int again = 0;              // consecutive requests for the same position
     int64_t started_unix_ms = 0;
@@ -114,7 +114,7 @@ class SnapshotSender {
 
 namespace {
 
-// Polling interval for a full lane; the transport does not signal free space.
+// Polling interval while the transport's send queue is full, because the transport does not signal free space.
 constexpr int64_t kLanePollMs = 2;
 
 int64_t Sooner(int64_t a, int64_t b) {
@@ -156,7 +156,7 @@ void SnapshotSender::Begin(Message message) {
 }
 
 Status SnapshotSender::Open(Outgoing* out) {
-  // A kept reader is useless once the entries after its snapshot are compacted.
+  // Do not resume an interrupted transfer if the entries after its snapshot have been compacted since.
   if (out->reader && out->reader->meta().index + 1 < host_->FirstIndex()) out->reader.reset();
   if (out->reader) return {};
   KIWI_ASSIGN_OR_RETURN(out->reader, machine_->OpenSnapshot(kSnapshotChunkBytes));
@@ -377,7 +377,7 @@ void SnapshotSender::Failed(NodeId peer, Outgoing* out, const Status& why, Keep 
   KIWI_LOG(kWarn, "cannot send a snapshot, trying again later peer={} bytes={} error=\"{}\"", peer,
            out->acked, why.ToString());
   const int64_t now_ms = NowMs();
-  // Chunks that the peer accepted and then discarded (for example on a full disk) are not progress.
+  // Reset the backoff after progress, unless the transfer starts over (for example because the peer's disk is full).
   if (std::exchange(out->progressed, false) && keep == Keep::kReader) out->backoff_ms = 0;
   out->backoff_ms =
       std::clamp(out->backoff_ms * 2, options_.backoff_min_ms, options_.backoff_max_ms);
@@ -415,12 +415,12 @@ class SnapshotReceiver {
   SnapshotReceiver(const SnapshotTransferOptions& options, StateMachine* machine,
                    SnapshotHost* host, SnapshotWire* wire, Clock* clock);
 
-  // Writes a chunk. After the last one it also finishes the snapshot, which may take as long as a
-  // restart.
+  // Handles a Begin or a Chunk. After the last chunk it also checks the snapshot and passes it to the host, which may
+  // take as long as a restart.
   void OnRequest(NodeId from, std::string_view payload);
-  // The stream from the peer broke. The received part is kept for a while.
+  // Call when the stream from the peer breaks. The part received so far is kept for resume_ms.
   void OnBroken(NodeId peer);
-  // The peer exceeded the window, so some of its messages were lost.
+  // Refuses the current attempt, because the peer exceeded window_chunks and some of its messages were dropped.
   void OnOverflow(NodeId peer);
   // Drops an abandoned transfer. Returns the milliseconds until the next call is needed, or
   // kForever when idle.
@@ -435,9 +435,9 @@ class SnapshotReceiver {
     Message message;
     uint64_t estimated_bytes = 0;
     std::unique_ptr<SnapshotStage> stage;
-    // True while the sender's attempt is active. Otherwise the stage waits for the next attempt.
+    // True while the sender's attempt is active. Otherwise `stage` is only kept so that a later attempt can resume.
     bool attached = false;
-    bool asked_again = false;  // Waiting for the chunk at the stage's position.
+    bool asked_again = false;  // kAgain was sent, and the chunk has not arrived yet.
     int damaged = 0;           // consecutive damaged chunks
     int64_t heard_ms = 0;
     int64_t started_unix_ms = 0;
@@ -460,7 +460,7 @@ class SnapshotReceiver {
   SnapshotHost* const host_;
   SnapshotWire* const wire_;
   Clock* const clock_;
-  Incoming incoming_;  // empty unless it has a stage
+  Incoming incoming_;  // valid only if incoming_.stage is set
   Term newest_term_ = 0;
   // The last completed snapshot, in case its sender did not receive the answer.
   NodeId done_from_ = kNoNode;
@@ -525,7 +525,7 @@ void SnapshotReceiver::OnBegin(NodeId from, SnapshotRequest request) {
                        incoming_.stream.id == request.stream.id &&
                        incoming_.message.snapshot == request.message.snapshot;
   if (!resumed) {
-    incoming_ = {};  // The state machine allows one stage at a time.
+    incoming_ = {};  // Drop the old SnapshotStage first: only one may exist.
     auto stage = machine_->StageSnapshot();
     if (!stage.ok()) {
       refusal.reason = stage.status().message();
@@ -679,10 +679,10 @@ void SnapshotReceiver::AppendProgress(std::vector<SnapshotProgress>* progress) c
 
 namespace {
 
-// Longest sleep while a transfer is active or kept, because a test's clock may jump.
+// Longest sleep while a transfer is active or may be resumed. The clock is polled because a test's clock may jump.
 constexpr int64_t kWaitMaxMs = 100;
-// Limit for one peer's queued messages: one window, a second one for chunks in flight when a
-// damaged chunk made the peer start again, and a few Begins and acks.
+// Limit for one peer's queued messages: window_chunks chunks, as many again that were in flight when a damaged chunk
+// made the peer go back, and a few Begins and acks.
 constexpr size_t kInboxWindows = 2;
 constexpr size_t kInboxSpare = 16;
 constexpr size_t kInboxSpareBytes = 64 << 10;
@@ -713,7 +713,7 @@ Status SnapshotTransfer::Start() {
 
 void SnapshotTransfer::Stop() {
   thread_.Stop();
-  // Readers and stages must not outlive the state machine.
+  // Destroy both now, because their SnapshotReader and SnapshotStage objects must not outlive the state machine.
   sender_.reset();
   receiver_.reset();
 }

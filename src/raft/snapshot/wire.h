@@ -13,7 +13,7 @@
 
 namespace kiwi::raft {
 
-// Identifies an attempt to send a stream. The sender chooses it, and the receiver repeats it.
+// Identifies one attempt to send a snapshot. The sender chooses it, and the receiver repeats it in each ack.
 struct SnapshotStream {
   uint64_t id = 0;       // SnapshotReader::id()
   uint64_t attempt = 0;  // number of the sender's Begin, to recognise late answers to earlier ones
@@ -47,7 +47,7 @@ struct SnapshotAck {
   SnapshotAckState state = SnapshotAckState::kAccepted;
   SnapshotStream stream;
   uint64_t position = 0;
-  std::string reason;  // kRefused, kFailed; for the log
+  std::string reason;  // for log messages; only with kRefused and kFailed
   static auto Fields(auto& a) { return std::tie(a.state, a.stream, a.position, a.reason); }
 };
 

@@ -1,7 +1,7 @@
-// The durable Raft log, independent of its engine. This class validates mutations and serves reads;
-// an engine adds the disk access (open_log.h opens one). The newest entries stay in memory, so that
-// the applier and healthy followers never read the disk. Entries are encrypted here, above all
-// engines, and are plain in memory (entry_cipher.h).
+// The durable Raft log, independent of its engine. This class validates mutations and serves reads; an engine adds the
+// disk access (open_log.h opens one). The newest entries stay in memory, so that the applier and healthy followers
+// never read the disk. This class encrypts entries before any engine sees them, and keeps them unencrypted in memory
+// (entry_cipher.h).
 //
 // Threads: as for Storage. Sync() may run concurrently with one mutation, and covers every write
 // that returned before the call. Reads of recent entries, and all other const methods, take one
@@ -39,7 +39,7 @@ class DurableLog : public Storage {
   Status Write(const LogBatch& batch) final;
   // Durable on return.
   Status CreateSnapshot(const SnapshotMeta& meta) final;
-  // Not always synced: after a crash the entries may exist again.
+  // May return without a sync, so the compacted entries may reappear after a crash.
   Status Compact(LogIndex index) final;
   uint64_t SizeBytes() const final;
   uint64_t BytesOnDisk(LogIndex lo, LogIndex hi, uint64_t max_bytes) const final KIWI_EXCLUDES(mu_);
@@ -52,10 +52,10 @@ class DurableLog : public Storage {
   // Releases the space of all compacted entries, even if an engine must rewrite its files for that.
   virtual Status ReleaseAllSpace() = 0;
 
-  // Call after an error whose cause is gone. Checks that the disk is writable, and rereads the log
-  // as Open does. Earlier writes are present. The failed mutation took effect completely or not at
-  // all, so the owner must read the state again. Returns kCorruption if the disk has lost
-  // acknowledged entries. Counts as a mutation.
+  // Makes the log writable again once the cause of an error is gone. Checks that the disk is writable, and rereads the
+  // log as at startup. Earlier writes are present. The failed mutation took effect completely or not at all, so the
+  // owner must read the state again. Returns kCorruption if the disk has lost acknowledged entries. Counts as a
+  // mutation.
   Status Resume();
 
   // Rereads the log from the disk, and returns kCorruption if it is damaged. May run concurrently
@@ -63,9 +63,9 @@ class DurableLog : public Storage {
   // returning an error.
   using Pace = FunctionRef<Status(uint64_t bytes)>;
   virtual Status Verify(Pace pace) const;
-  // Replaces damaged files and old keys: drops the entries that this durable checkpoint covers, up
-  // to `drop_max`, and rewrites the rest under the current key. Durable on return, and counts as a
-  // mutation. Returns kCorruption if a remaining entry is damaged too.
+  // Rewrites the log, to get rid of damaged files or old keys. Drops the entries that the durable `checkpoint` covers,
+  // up to `drop_max`, and writes the rest under the current key. Durable on return, and counts as a mutation. Returns
+  // kCorruption if a remaining entry is damaged too.
   Status Renew(const SnapshotMeta& checkpoint, LogIndex drop_max = kNoLimit);
 
   // Returns the payload bytes of the entries that are kept in memory.
@@ -89,8 +89,7 @@ class DurableLog : public Storage {
 
  private:
   // --- The engine's part ---
-  // Non-const methods are mutations: they run one at a time, and not concurrently with ReadStored
-  // if they remove entries.
+  // The non-const methods below run one at a time. Those that remove entries never run concurrently with ReadStored.
 
   // Reads and checks the whole log into *state, which is empty.
   virtual Status Recover(LogState* state) = 0;
@@ -105,10 +104,10 @@ class DurableLog : public Storage {
   // Replaces the stored log with `state` and its `entries`. `first` is the old first index.
   virtual Status StoreAnew(const LogState& state, const std::vector<Entry>& entries,
                            LogIndex first) = 0;
-  // Appends the entries in [lo, end), all of which exist.
+  // Reads the entries in [lo, end), all of which exist, and appends them to *entries.
   virtual Status ReadStored(LogIndex lo, LogIndex end, std::vector<Entry>* entries) const = 0;
 
-  // These wrappers of Recover and Store decrypt and encrypt the entries.
+  // RecoverUnsealed calls Recover and decrypts the entries. StoreSealed encrypts them and calls Store.
   Status RecoverUnsealed(LogState* state);
   Status StoreSealed(const LogBatch& batch, const LogState::Plan& plan, LogIndex first,
                      LogIndex last) KIWI_EXCLUDES(mu_);
@@ -126,8 +125,8 @@ class DurableLog : public Storage {
   // First entry that a failed mutation may have removed. Used only by the mutating thread.
   LogIndex uncertain_from_ = kNoLimit;
 
-  // Taken before mu_. Exclusive while existing entries are deleted or replaced, both on the disk and
-  // in state_. Shared while reading from the disk, so that it matches state_.
+  // Taken before mu_. Exclusive while existing entries are deleted or replaced, both on the disk and in state_. Shared
+  // while entries are read from the disk, so that the disk matches state_.
   mutable SharedMutex rewrite_mu_;
   mutable Mutex mu_;
   LogState state_ KIWI_GUARDED_BY(mu_);

@@ -13,10 +13,10 @@ namespace {
 
 // A data key is replaced after 64 GiB, far below the limits of AES-GCM.
 constexpr uint64_t kBytesPerDataKey = uint64_t{1} << 36;
-// A sealed payload begins with the entry's type, the wrapped key and the record's number.
+// An encrypted payload begins with the entry's original type, the wrapped data key and the nonce (Sealer::next_number).
 constexpr size_t kSealedHeadBytes = 1 + storage::kWrappedKeyBytes + sizeof(uint64_t);
 
-// The associated data that an entry's tag covers.
+// The AES-GCM associated data of an entry, which keep it from being moved to another index, term or log.
 class EntryPosition {
  public:
   EntryPosition(uint64_t incarnation, const Entry& entry, EntryType type)

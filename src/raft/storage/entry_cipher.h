@@ -1,6 +1,6 @@
 // Encrypts the payloads of entries on their way to the log's engine (docs/formats.md, "Encrypted entries"). An
-// encrypted entry has the type kSealedEntry and carries its wrapped data key, so engines store, check and copy it
-// like any other. Its tag binds it to its index, term and type, and to the incarnation of its log.
+// encrypted entry has the type kSealedEntry and carries its wrapped data key, so engines store, check and copy it like
+// any other. Its authentication tag binds it to its index, term and type, and to the incarnation of its log.
 #pragma once
 
 #include <cstdint>
@@ -20,7 +20,7 @@ class EntrySealer {
   // `keys` must outlive the sealer.
   explicit EntrySealer(const storage::Keyring* keys) : keys_(*keys) {}
 
-  // Replaces each entry by its encrypted form, unless the current key is "none".
+  // Replaces each entry by its encrypted form. Does nothing if the current master key is "none" (no encryption).
   Status Seal(uint64_t incarnation, std::span<Entry> entries);
 
  private:
@@ -45,7 +45,7 @@ class EntryUnsealer {
   Status UnsealPayload(uint64_t incarnation, Entry* entry);
 
   const storage::Keyring& keys_;
-  std::string wrapped_key_;  // the key of unsealer_
+  std::string wrapped_key_;  // the data key of unsealer_, in wrapped form
   std::unique_ptr<storage::Unsealer> unsealer_;
 };
 

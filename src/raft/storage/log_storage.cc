@@ -129,7 +129,7 @@ Status LogStorage::StoreBase(const LogBase& base, LogIndex first) {
   return WriteBatch(false);
 }
 
-// The backend removes its old files by itself.
+// Overwrites the entries under their existing keys. The backend later removes its old files by itself.
 Status LogStorage::StoreAnew(const LogState& state, const std::vector<Entry>& entries,
                              LogIndex first) {
   if (first < state.first_index())

@@ -135,8 +135,8 @@ Status FrameReader::SectorDamage() const {
 }
 
 Result<bool> FrameReader::Next() {
-  // A sector may be torn internally if the power fails while it is being rewritten during
-  // writeback. That can happen only after an unsynced write.
+  // After an unsynced frame, a bad sector checksum need not be damage: a power failure can tear a sector that is being
+  // rewritten during writeback.
   const bool may_be_torn = head_.Has(FrameHead::kUnsynced);
   const auto none = [&](Found found) {
     if (found == Found::kDamage && !may_be_torn) return Result<bool>(SectorDamage());
@@ -253,7 +253,7 @@ std::vector<LogRegion> EntryPlaces::Find(LogIndex lo, LogIndex end) const {
 
 namespace {
 
-// Reads through a window of at most this size.
+// ReadRegion reads at most this many bytes of the file at a time.
 constexpr uint64_t kReadWindowBytes = uint64_t{1} << 20;
 
 LogIndex IndexInKey(std::string_view key) {

@@ -40,7 +40,7 @@ struct SegmentHeader {
   uint32_t mark() const { return static_cast<uint32_t>(epoch); }
 };
 
-// Content of the first block.
+// Returns the content of a segment's first block: one copy of the header in each sector.
 std::string EncodeSegmentHeader(const SegmentHeader& header);
 // Decodes one copy of the header. Returns kCorruption if it is invalid, and kSerialization for
 // another format version.
@@ -62,13 +62,13 @@ Status CheckSegmentSize(const Segment& segment);
 struct FrameHead {
   static constexpr size_t kBytes = 25;
   enum Flag : uint8_t {
-    kState = 1,         // holds all records; the first frame of a segment
+    kState = 1,         // first frame of a segment; holds a copy of all records
     kReplacesLog = 2,   // the log is replaced by a snapshot; entries may follow
     kUnsynced = 4,      // written without a sync
     kOlderDurable = 8,  // all older segments were durable when it was written
   };
 
-  uint64_t bytes = 0;  // of the items
+  uint64_t bytes = 0;  // total size of the frame's items
   // Everything before this position was durable when the frame was written.
   uint64_t durable = 0;
   uint8_t flags = 0;
@@ -79,7 +79,8 @@ struct FrameHead {
   bool ProvesOlderDurable() const { return Has(kOlderDurable) || durable > 0 || !Has(kUnsynced); }
 };
 
-// The checksum covers epoch and position, so that stale or copied bytes never pass for a frame.
+// The head's checksum covers the segment's `epoch` and the frame's `position`, so that bytes from an earlier use of the
+// file, or from another offset, never pass for a frame.
 std::string EncodeFrameHead(const FrameHead& head, uint64_t epoch, uint64_t position);
 bool DecodeFrameHead(std::string_view bytes, uint64_t epoch, uint64_t position, FrameHead* head);
 
@@ -88,8 +89,8 @@ void PutItemHead(std::string_view key, uint64_t value_bytes, std::string* out);
 // Takes the next item from *in. Returns false if it is malformed.
 bool GetItem(std::string_view* in, std::string_view* key, std::string_view* value);
 
-// Reads the frames of a segment in order, and tells a torn write after the last complete frame from
-// damage. Not thread-safe.
+// Reads the frames of a segment in order. At the end of the complete frames, it distinguishes a torn write from damage.
+// Not thread-safe.
 class FrameReader {
  public:
   // `position` must be the start of a frame. Reads the file in pieces of about `window_bytes`.
@@ -129,8 +130,8 @@ class FrameReader {
   uint64_t end_;
 };
 
-// A range of frames with the entries from `first` up to the next region's first. Any later entries
-// in it have been replaced.
+// A range of frames in one segment. It holds the entries from `first` up to, but excluding, the next region's `first`.
+// Any later entries in these frames have been truncated.
 struct LogRegion {
   LogIndex first = 0;
   SegmentRef segment;
@@ -160,11 +161,11 @@ class EntryPlaces {
 
 uint64_t EntryItemBytes(const Entry& entry);
 void AppendEntryItem(const Entry& entry, storage::SectorWriter* writer);
-// Returns all records of the state as items, for the first frame of a segment.
+// Encodes all records of `state` (hard state, membership and so on) as the items of a segment's first frame.
 std::string StateItems(const LogState& state);
 
-// Appends the entries in [lo, end), which must lie in the region. Returns kCorruption if one is
-// missing.
+// Reads the entries in [lo, end), which must lie in the region, and appends them to *entries. Returns kCorruption if
+// one is missing.
 Status ReadRegion(const LogRegion& region, LogIndex lo, LogIndex end, std::vector<Entry>* entries);
 
 }  // namespace kiwi::raft

@@ -1,14 +1,14 @@
-// The default engine of the log: fixed-size segment files that are recycled and overwritten in
-// place (segment_format.h). Their blocks have been written before, so a synced Write() is a single
-// write to the file, without a metadata change, a second log or background compaction.
+// The default engine of the log: fixed-size segment files that are recycled and overwritten in place
+// (segment_format.h). The files' disk blocks are already allocated and written, so a synced Write() is a single write
+// to the file, without a metadata change, a second log or background compaction.
 //
 // Each mutation is one frame, which is either complete or counts as never written. Each segment
 // starts with all records (hard state, membership and so on), so older segments are needed only for
 // their entries.
 //
-// Each start and each Resume() rewrites whatever may not be durable. So nothing is ever appended
-// after a torn write, and nothing is trusted that may be only in the page cache. If the disk is too
-// full for that, the log opens as failed: it can be read, and accepts writes after a Resume().
+// Open and Resume copy all segments that may not be durable into a new one. So nothing is ever appended after a torn
+// write, and nothing is trusted that may be only in the page cache. If the disk is too full for the copy, the log opens
+// as failed: it can be read, and accepts writes after a Resume().
 #pragma once
 
 #include <cstdint>
@@ -80,7 +80,7 @@ class SegmentLog final : public DurableLog {
   // Recovery (segment_recovery.cc).
   struct Found;  // the files in the folder
   Status ReadFolder(LogState* state);
-  // Reads the folder for the first time, and writes nothing.
+  // Loads the log like ReadFolder, but rewrites nothing. Used when the disk is too full at Open.
   Status ReadOnly(LogState* state);
   Result<Found> FindSegments() const;
   // Replays found->chain into *state and places_. Returns how many of its oldest segments are known to be durable.
@@ -92,12 +92,12 @@ class SegmentLog final : public DurableLog {
                      storage::SectorWriter* writer, EntryPlaces* places) const;
   Status ReplaceFiles(const LogState& state, const std::vector<Entry>& entries,
                       const SegmentFile& file);
-  // Makes `next`, whose frames are in `writer`, the newest segment, after the first `kept` ones.
-  // Returns the segments that it replaces.
+  // Syncs the frames in `writer` and the header of `next`, and makes `next` the newest segment. Keeps the oldest `kept`
+  // segments before it, and returns the others.
   Result<std::vector<SegmentRef>> Publish(size_t kept, const SegmentRef& next,
                                           const std::shared_ptr<storage::SectorWriter>& writer,
                                           EntryPlaces places);
-  // Records in the segment before the newest one that it has a durable successor.
+  // Sets SegmentHeader::sealed in the second-newest segment, so that a loss of the newest one can be detected.
   Status SealPrevious(bool sync);
   // Checks the segment up to position `end`. Opens its file again by name, to notice a deleted or replaced one.
   Status VerifySegment(const Segment& segment, uint64_t end, Pace pace) const;
@@ -136,8 +136,7 @@ class SegmentLog final : public DurableLog {
   mutable Mutex places_mu_;
   EntryPlaces places_ KIWI_GUARDED_BY(places_mu_);
   std::shared_ptr<storage::SectorWriter> writer_ KIWI_GUARDED_BY(places_mu_);
-  // The writers of older segments whose last writes may not be durable, oldest first. Each sync begins with
-  // them.
+  // The writers of full segments whose last writes may not be durable, oldest first. They are synced before writer_.
   Writers full_ KIWI_GUARDED_BY(places_mu_);
   uint64_t segment_bytes_ KIWI_GUARDED_BY(places_mu_) = 0;  // total size of segments_
 };

@@ -14,7 +14,7 @@
 namespace kiwi::raft {
 namespace {
 
-// If segments are taken at shorter intervals, there is no time to zero new files first.
+// If Take is called at shorter intervals than this, new files are not zeroed, because there is no time for it.
 constexpr int64_t kQuickNs = 2'000'000'000;
 
 Status EmptyFirstBlock(storage::BlockFile* file) {
@@ -72,7 +72,8 @@ Result<SegmentFile> SegmentPool::TakeNew(uint64_t bytes) {
     MutexLock lock(mu_);
     number = ++last_number_;
   }
-  // Only reserve the blocks: zeroing them first would cost more than one metadata update.
+  // Allocate the blocks without zeroing them: the caller is waiting, and zeroing costs more than the metadata update
+  // that it saves.
   return Create(number, std::max<uint64_t>(file_bytes_, storage::RoundUpToBlock(bytes)),
                 storage::BlockFolder::Blocks::kReserved);
 }
@@ -85,7 +86,7 @@ Result<SegmentFile> SegmentPool::Take(uint64_t bytes) {
   grows_quickly_ = now_ns - std::exchange(taken_ns_, now_ns) < kQuickNs;
   failure_ = {};  // Lets the background thread try again to create a file.
   wanted_.NotifyAll();
-  if (free_.empty() && in_slow_io_) {  // Do not wait for the thread on a busy disk.
+  if (free_.empty() && in_slow_io_) {  // The background thread is busy, so create a file here.
     const uint64_t number = ++last_number_;
     mu_.Unlock();
     Result<SegmentFile> created =

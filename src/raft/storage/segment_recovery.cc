@@ -63,7 +63,8 @@ Status SegmentReplay::BeginSegment(const SegmentRef& segment, FrameReader* frame
     return frames->Damage(0, fmt::format("entries {} to {} are missing before this segment",
                                          state_->last_index() + 1, header.last_index));
   }
-  // Cut the log back to header.last_index. A segment that was rewritten at a start has no frame for that truncation.
+  // Truncate the log to header.last_index, because a segment from SegmentLog::Rewrite holds copies of the later
+  // entries, or omits them if they were truncated.
   if (header.last_index < state_->base_index()) {
     state_->Restore(header.last_index, header.last_term);
     places_->Clear();
@@ -111,8 +112,8 @@ Status SegmentReplay::AddEntry(const Entry& entry) {
   if (frame_first_ == 0) {
     frame_first_ = entry.index;
     if (entry.index <= state_->base_index()) {
-      // This entry replaced entries of a segment that is gone. The final base will be at or after
-      // it.
+      // This entry overwrote entries of a segment that has since been compacted. Restart the log just before it. The
+      // base term is unknown, but Finish sets the base from the last LogBase record.
       state_->Restore(entry.index - 1, 0);
       places_->Clear();
     } else if (entry.index <= state_->last_index()) {
@@ -245,7 +246,8 @@ Result<SegmentLog::Found> SegmentLog::FindSegments() const {
     const uint64_t wanted = found.chain.empty() ? number : found.chain.front()->header.previous;
     bool belongs = number == wanted;
     if (number < wanted) {
-      // The predecessor was compacted, or was lost in a power failure before it was synced.
+      // The chain's predecessor is missing. Either it was compacted, and the chain is complete, or a power failure took
+      // it before any sync. In that case, drop the unsynced chain and begin a new one with this segment.
       KIWI_ASSIGN_OR_RETURN(belongs, found.DropUnsyncedFrom(0));
     }
     if (belongs) {
@@ -275,7 +277,7 @@ Status SegmentLog::ReadOnly(LogState* state) {
   if (found.chain.empty()) return failure_.Get();
   KIWI_RETURN_IF_ERROR(Replay(&found, state).status());
   MutexLock lock(places_mu_);
-  // Used only for statistics, because the log has failed.
+  // The log accepts no writes now, but GetStats still needs a writer.
   writer_ = std::make_shared<storage::SectorWriter>(segments_.back()->file,
                                                     segments_.back()->header.mark(), 0);
   for (const SegmentRef& live : segments_) segment_bytes_ += live->file->size();
@@ -284,7 +286,8 @@ Status SegmentLog::ReadOnly(LogState* state) {
 
 Status SegmentLog::ReadFolder(LogState* state) {
   pool_.Stop();
-  // An interrupted Create may have left a spare file whose name is not durable. Sync before entries are written to it.
+  // Sync the folder before any spare file gets entries: an interrupted BlockFolder::Create may have left one whose name
+  // is not durable.
   KIWI_RETURN_IF_ERROR(folder_->Sync());
   KIWI_ASSIGN_OR_RETURN(Found found, FindSegments());
   const bool resumes = !segments_.empty();
@@ -295,8 +298,8 @@ Status SegmentLog::ReadFolder(LogState* state) {
     pool_.Start(std::move(found.free), found.last_file);
     return pool_.Take(0);
   };
-  // A resume takes its file first, so that it fails early on a full disk. A start takes it last, so
-  // that it changes nothing in a damaged log.
+  // Rewrite needs a free file. Resume takes it before the replay, to fail early on a full disk. Open takes it
+  // afterwards, so that the folder of a damaged log stays unchanged.
   SegmentFile file;
   if (resumes) {
     KIWI_ASSIGN_OR_RETURN(file, take_file());
@@ -378,7 +381,8 @@ Result<std::vector<SegmentRef>> SegmentLog::Publish(
     size_t kept, const SegmentRef& next, const std::shared_ptr<storage::SectorWriter>& writer,
     EntryPlaces places) {
   KIWI_RETURN_IF_ERROR(writer->Write(true));
-  // The header goes last: it makes the segment exist, once everything else is durable.
+  // Write the header last: recovery ignores a file without one, so the segment appears only once its frames are
+  // durable.
   KIWI_RETURN_IF_ERROR(WriteSegmentHeader(next->file, next->header, true));
   std::vector<SegmentRef> replaced;
   MutexLock lock(places_mu_);
@@ -431,7 +435,7 @@ Status SegmentLog::ReplaceFiles(const LogState& state, const std::vector<Entry>&
   KIWI_RETURN_IF_ERROR(Publish(0, next, writer, std::move(places)).status());
   for (const std::string& name : old_files) KIWI_RETURN_IF_ERROR(folder_->Remove(name));
   KIWI_RETURN_IF_ERROR(folder_->Sync());
-  pool_.Start({}, 0);  // Only now, because its spare file may need the old files' space.
+  pool_.Start({}, 0);  // Starts last, because a spare file may need the old files' space.
   return {};
 }
 

@@ -14,12 +14,12 @@
 namespace kiwi::raft {
 namespace {
 
-// A request or a reply travels as two service messages of one lane.
+// A request or a reply travels as two service messages in the same Lane: its Header, then its body.
 constexpr ServiceKind kCallHead = 1;
 constexpr ServiceKind kCallBody = 2;
 
 constexpr size_t kOpenCallsMax = 4096;  // per address
-// A lane refuses new messages while this much is unsent.
+// A call is refused while this many bytes are unsent in its Lane.
 constexpr size_t kCallLaneBytes = size_t{64} << 20;
 
 size_t UnsentIn(const Link* link, bool bulk) {
@@ -210,8 +210,8 @@ void CallHub::SendReply(Channel& channel, bool bulk, Header header, std::string 
 // --- connections ---
 
 void CallHub::OnEstablished(Link& link) {
-  // The hub enforces the limits itself, so that a head is never queued without its body. Bodies are
-  // not compressed, because this thread also sends the heartbeats.
+  // The queue has no limits, so that it never accepts a head and then refuses its body. Begin and SendReply check
+  // kCallLaneBytes instead. Bodies are not compressed, because that would delay the heartbeats on this thread.
   constexpr size_t kUnlimited = std::numeric_limits<size_t>::max();
   const SendQueueOptions queue = {.bytes_max = {kUnlimited, kUnlimited},
                                   .count_max = {kUnlimited, kUnlimited},

@@ -25,8 +25,7 @@
 
 namespace kiwi::raft {
 
-// All methods run on the transport's loop, except for SetCallee, Call, StopTaking and FailRemaining. See Calls for the
-// first two.
+// All methods run on the transport's loop, except for SetCallee and Call (see Calls), StopTaking and FailRemaining.
 class CallHub final : public Calls, private LinkOwner {
  public:
   // The id that both ends of a call connection use. No member has it.
@@ -44,7 +43,8 @@ class CallHub final : public Calls, private LinkOwner {
   void Pump();
   bool WantsPump() const;
   void Tick(int64_t now_ms);
-  // Call StopTaking before the loop stops, and FailRemaining afterwards.
+  // StopTaking refuses new calls; call it before the loop stops. FailRemaining fails the open calls; call it
+  // afterwards.
   void StopTaking();
   void FailRemaining();
 
@@ -67,24 +67,24 @@ class CallHub final : public Calls, private LinkOwner {
     Done done;
   };
   enum class Verdict : uint8_t { kServed, kNoCallee, kCut };
-  // The part of a message that precedes its body in the lane.
+  // Metadata of a request or reply. They are sent as a service message of their own, just before the body.
   struct Header {
     uint64_t id = 0;
     CallService service = CallService::kIdentity;
-    NodeId from = kNoNode;  // The caller, if it has named a CallRequest::peer.
+    NodeId from = kNoNode;  // The calling node if CallRequest::peer is set.
     Verdict verdict = Verdict::kServed;
     std::string head = {};
 
     static auto Fields(auto& h) { return std::tie(h.id, h.service, h.from, h.verdict, h.head); }
   };
-  // A connection, from the first attempt to open it. Calls to this node itself use a channel
-  // without a link.
+  // A connection and its open calls. It exists from the first attempt to connect. Calls to this node itself use a
+  // channel without a link.
   struct Channel {
     std::string address;  // empty if the other node has dialed
     bool local = false;
     std::unique_ptr<Link> link;
     std::map<uint64_t, OpenCall> calls;  // by id, in call order
-    size_t waiting_bytes[2] = {};        // bodies that wait for the connection, by lane
+    size_t waiting_bytes[2] = {};        // size of the bodies not yet queued, by `bulk`
     std::optional<Header> announced[2];
     int64_t used_ms = 0;
   };

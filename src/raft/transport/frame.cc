@@ -118,17 +118,17 @@ bool CompressPayload(std::string_view raw, std::string* out) {
 
 namespace {
 
-// Payloads of this size are referenced instead of copied.
+// Payloads of at least this size are referenced instead of copied.
 constexpr size_t kSliceBytes = 16 << 10;
 constexpr size_t kSlots = 4;
 constexpr size_t kKeptBytesMax = 1 << 20;
 // Frames sent uncompressed after one that did not compress.
 constexpr int kSkipIncompressible = 15;
-// Term, index, type and length.
+// Maximum size of an encoded entry's header: term, index, type and length.
 constexpr size_t kHeadBytesMax = 3 * kMaxVarint64Bytes + 1;
-// An entry costs memory even when it is empty.
+// Counted for each entry against the size limit, because even an empty entry costs memory.
 constexpr size_t kEntryOverhead = 64;
-// Reserved at once for an announced payload. Beyond this, memory grows with the received data.
+// AppendPiece reserves this much at once. It reserves more only in proportion to the data that have arrived.
 constexpr size_t kFreeRoom = 1 << 20;
 constexpr size_t kRoomPerByteHeld = 8;
 

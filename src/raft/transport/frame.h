@@ -30,7 +30,7 @@ enum class FrameType : uint8_t {
   kRefuse,   // replaces any handshake frame; the connection then closes
   kPing,     // any payload
   kPong,     // the ping's payload
-  kMessage,  // a Raft message without its entries; with kFrameMore they follow in kEntries
+  kMessage,  // a Raft message without entries; with kFrameMore, kEntries frames follow
   kEntries,
   kService,
 };
@@ -38,14 +38,14 @@ enum class FrameType : uint8_t {
 enum FrameFlags : uint8_t {
   kFrameMore = 1,  // the message continues in a later frame of the same lane
   kFrameLz4 = 2,   // the payload is one LZ4 block of raw_bytes
-  kFrameLow = 4,   // low-priority lane
+  kFrameLow = 4,   // the frame belongs to Lane::kLow
 };
 
 struct Frame {
   FrameType type = FrameType::kPing;
   uint8_t flags = 0;
   uint8_t kind = 0;        // kService: its kind; kIdentity: the StreamKind; kRefuse: the Refusal
-  uint32_t raw_bytes = 0;  // with kFrameLz4
+  uint32_t raw_bytes = 0;  // uncompressed size; only with kFrameLz4
   std::string_view payload;
 };
 
@@ -95,8 +95,8 @@ struct SharedBytes {
   std::string_view bytes;
 };
 
-// The entries of an append message. They are encoded, split into frames, checksummed and compressed
-// once for all peers. Large payloads are sent without copying. Transport's thread only.
+// The entries of an append message, which are encoded, split into frames, checksummed and compressed once for all
+// peers. Large payloads are sent without copying. Transport's thread only.
 class EntriesBody {
  public:
   // `entries` must not be empty.
@@ -118,7 +118,7 @@ class EntriesBody {
   FramePieces MakeFrame();
 
   const BodyOptions options_;
-  // These identify the entries. Keeping the payloads prevents reuse of their addresses.
+  // Holds() compares these fields. Keeping the Entry objects alive keeps their payload addresses from being reused.
   const Entry first_;
   const Entry last_;
   const size_t count_;
@@ -145,8 +145,8 @@ class BodyCache {
   size_t next_ = 0;
 };
 
-// Appends a piece to *out, whose final size is at most `whole`. The buffer grows with the received
-// data, in steps that avoid large copies on the loop.
+// Appends a received piece to *out, whose final size is at most `whole`. The buffer grows with the data received, in
+// large steps, so that reallocations do not stall the transport's loop.
 void AppendPiece(std::string_view piece, size_t whole, std::string* out);
 
 // Assembles entries from the payloads of frames.
@@ -169,7 +169,7 @@ class EntriesReader {
   std::string head_;  // header of an entry that continues in the next frame
   bool in_payload_ = false;
   Entry entry_;
-  size_t missing_ = 0;  // missing bytes of its payload
+  size_t missing_ = 0;  // bytes of entry_'s payload still to come
   std::string payload_;
 };
 

@@ -2,9 +2,9 @@
 // cluster's secret before they identify themselves. The secret is never sent, and an unknown client
 // learns only that Kiwi listens here.
 //
-// A proof is an HMAC-SHA256 keyed with the secret. It covers the writer's side, the frame type,
-// both nonces, the id of the requested node, and the frame's content. So a proof cannot be
-// reflected to its writer, replayed on another connection, or relayed to another node.
+// A proof is an HMAC-SHA256 keyed with the secret. It covers the sender's Side, the frame type, both nonces, the id of
+// the requested node, and the frame's content. So a proof cannot be reflected to its writer, replayed on another
+// connection, or relayed to another node.
 #pragma once
 
 #include <cstddef>
@@ -19,14 +19,14 @@
 
 namespace kiwi::raft {
 
-// Reasons of a refusal that the other side must act on; sent as Frame::kind.
+// Reasons for refusing a handshake that the other side must react to. Sent as Frame::kind.
 enum class Refusal : uint8_t {
   kOther = 0,
   kVersion = 1,   // another protocol version
   kNoMember = 2,  // the cluster has removed the node, or has replaced its disk
 };
 
-// Creates and checks the frames of one side. No I/O; not thread-safe.
+// Creates and checks the handshake frames for one end of a connection. No I/O; not thread-safe.
 class Handshake {
  public:
   enum class Side : uint8_t { kDialer = 0, kListener = 1 };

@@ -18,11 +18,10 @@
 namespace kiwi::raft {
 namespace {
 
-// The socket is reported writable only while the kernel holds less unsent data than this, because a
-// heartbeat must wait for those data too.
+// TCP_NOTSENT_LOWAT: limits the unsent data in the kernel, because a heartbeat cannot overtake them.
 constexpr int kNotSentLowWater = 256 << 10;
 
-// An injected fault holds at most this many pings and answers of a link, and drops further ones.
+// An injected fault holds at most this many pings and pongs of a link, and drops further ones.
 constexpr size_t kHeldProbesMax = 4096;
 
 Status Unexpected(const char* what) { return Status(StatusCode::kCorruption, what); }
@@ -134,8 +133,8 @@ void Link::Tick(int64_t now_ms) {
   const uint64_t taken = written_ - connection_->unsent_bytes();
   if (taken != taken_by_socket_) {
     taken_by_socket_ = taken;
-    // With a backlog, progress shows that the peer's kernel acknowledges data, because the buffer
-    // for a silent peer soon fills up. Pings alone prove nothing: a few bytes always fit.
+    // If the socket takes data while more are waiting, the peer is alive: the buffer for a silent peer would stay full.
+    // Without waiting data, progress proves nothing, because the few bytes of a ping always fit.
     if (established_ && connection_->unsent_bytes() > 0) alive_ms_ = now_ms;
   }
   if (!established_) return TickHandshake(now_ms);
@@ -164,7 +163,7 @@ bool Link::Cut(NodeId from, NodeId to) const {
   return options_.faults != nullptr && options_.faults->Partitioned(from, to);
 }
 
-// An injected partition delays probes instead of dropping them, as TCP would, because SendWindow needs every answer.
+// As with TCP, an injected partition delays pings and pongs instead of dropping them. SendWindow needs every pong.
 bool Link::HoldProbe(NodeId from, NodeId to, FrameType type, std::string_view payload,
                      DelayLine<Probe>* line) {
   if (options_.faults == nullptr) return false;
@@ -295,7 +294,8 @@ Status Link::OnIdentityFrame(const Frame& frame, std::string_view content) {
   return {};
 }
 
-// Handshake::Write drops the reason if the dialer has not proven itself.
+// Sends a refusal, and returns `reason` as an error. Handshake::Write omits its text if the dialer has not proven that
+// it knows the secret.
 Status Link::Refuse(Refusal refusal, const Status& reason) {
   const size_t room = kHandshakeBytesMax - Handshake::kMacBytes;
   WriteHandshake(FrameType::kRefuse, static_cast<uint8_t>(refusal),
@@ -419,7 +419,7 @@ void Link::Down(LinkError error, const Status& reason) {
 }
 
 void Link::OnClosed(net::Connection& /*connection*/, const Status& reason) {
-  // A peer that refuses a certificate, or the lack of one, can only close the connection.
+  // Add a hint to the error, because a peer that rejects this node's TLS settings can only close the connection.
   if (!down_ && dialed_ && !established_) {
     const char* const hint = encrypted() ? " during the handshake; the peer may find that this "
                                            "certificate is not a node's: check "
@@ -489,7 +489,8 @@ bool LinkSecurity::Permits(bool dialed, bool encrypted) const {
 
 bool LinkSecurity::IsNode(const tls::Session& session) const {
   const std::vector<std::string> names = store_.current()->policy.node_names;
-  // Without names, only the secret distinguishes nodes from clients, so it must not be empty.
+  // Without tls.node-names, only the secret distinguishes nodes from clients, so accept a certificate only if no secret
+  // is empty.
   if (names.empty()) return std::ranges::none_of(options_.secrets, &std::string::empty);
   return std::ranges::any_of(names, [&](const std::string& name) { return session.PeerIs(name); });
 }

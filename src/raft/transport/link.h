@@ -27,7 +27,8 @@ namespace kiwi::raft {
 
 class Link;
 
-// Counters of a peer. The loop writes them (any thread for drops), and any thread reads them.
+// Counters of a peer. The transport's loop writes them, except that any thread may count a dropped message. Any thread
+// may read them.
 struct PeerCounters {
   std::atomic<int64_t> rtt_us{-1}, last_contact_ms{-1}, connected_since_ms{-1};
   std::atomic<uint64_t> bytes_sent{0}, bytes_received{0}, messages_sent{0}, messages_received{0},
@@ -39,14 +40,14 @@ struct PeerCounters {
 class LinkOwner {
  public:
   virtual ~LinkOwner() = default;
-  // Returns this node's identity for the peer. Both ends have proven that they know the secret.
+  // Returns the identity that this node sends to the peer. Called once both ends have proven that they know the secret.
   virtual PeerIdentity Introduce(const Link& link) = 0;
   // Receives the peer's identity. An error refuses the connection with that reason.
   virtual Status OnIntroduced(Link& link, const PeerIdentity& peer) = 0;
   virtual void OnEstablished(Link& link) = 0;
   virtual void OnLinkMessage(Link& link, Message&& message) = 0;
   virtual void OnLinkService(Link& link, ServiceKind kind, std::string&& payload) = 0;
-  // Called once, inside Close or by the loop. No other callback but OnLinkGone follows.
+  // Reports that the link is closed. Called once, inside Link::Close or by the loop. Only OnLinkGone follows.
   virtual void OnLinkDown(Link& link, LinkError error, const Status& reason) = 0;
   virtual void OnLinkGone(Link& link) = 0;  // the last callback: destroy the link
 };
@@ -69,7 +70,8 @@ class Link final : public net::Connection::Handler {
   bool evicted() const { return evicted_; }
   // Returns true if an injected partition has left the handshake of an accepted link unanswered.
   bool stalled() const { return stalled_; }
-  // The stream and the peer that the handshake has agreed on. Until then, a dialer returns those that it requests.
+  // stream() and peer() return the values agreed in the handshake. Until then, a dialed link returns those that it
+  // requests.
   StreamKind stream() const { return stream_; }
   NodeId peer() const { return peer_; }
   // Empty until the handshake has completed.
@@ -80,15 +82,15 @@ class Link final : public net::Connection::Handler {
   Refusal told() const { return told_; }
   const std::string& address() const { return address_; }
 
-  // Sets the reason that the peer is told. Call from OnIntroduced before returning an error.
+  // Sets the refusal code to send to the peer. Call from LinkOwner::OnIntroduced before returning an error.
   void SetRefusal(Refusal refusal) { refusal_ = refusal; }
-  // Call from OnEstablished.
+  // SetOwner and SetQueue are called from LinkOwner::OnEstablished.
   void SetOwner(LinkOwner* owner) { owner_ = owner; }
   void SetQueue(std::shared_ptr<SendQueue> queue) { queue_ = std::move(queue); }
   const std::shared_ptr<SendQueue>& queue() const { return queue_; }
   void SetCounters(std::shared_ptr<PeerCounters> counters) { counters_ = std::move(counters); }
 
-  // Makes room for the lane's next service message, so that it is not copied while it grows.
+  // Reserves `bytes` for the next service message in `lane`, so that its buffer is not reallocated while it arrives.
   void ExpectService(Lane lane, size_t bytes) {
     lanes_[static_cast<size_t>(lane)].payload.reserve(bytes);
   }
@@ -97,8 +99,8 @@ class Link final : public net::Connection::Handler {
   // Closes the link at once, even if a refusal is still being sent.
   void Evict(const Status& reason);
   void Pump();
-  void ReleaseProbes();  // Handles the delayed probes that are due.
-  bool WantsPump();      // there are frames to send, and room for them
+  void ReleaseProbes();  // Handles the pings and pongs whose injected delay has ended.
+  bool WantsPump();      // True if there are frames to send, and room for them.
   void Tick(int64_t now_ms);
 
   // --- net::Connection::Handler ---
@@ -138,7 +140,8 @@ class Link final : public net::Connection::Handler {
   // `mark` comes from SendWindow::TakeMark, and the pong returns it. With 0, the ping measures the round-trip time.
   void WritePing(uint64_t mark);
   void SendProbe(FrameType type, std::string_view payload);
-  // Puts the probe into `line` and returns true if an injected fault delays or blocks traffic from `from` to `to`.
+  // If an injected fault delays or blocks traffic from `from` to `to`, puts the ping or pong into `line` and returns
+  // true.
   bool HoldProbe(NodeId from, NodeId to, FrameType type, std::string_view payload,
                  DelayLine<Probe>* line);
   bool Cut(NodeId from, NodeId to) const;
@@ -194,15 +197,15 @@ class LinkSecurity {
   // Takes ownership of an accepted descriptor. With TLS, succeeds only if the peer's certificate
   // may belong to a node.
   void Accept(int fd, std::function<void(Result<net::Socket>)> done);
-  // Returns false while Accept should not be called.
+  // Returns false while too many TLS handshakes are running to call Accept.
   bool has_room() const { return handshaker_.has_room(); }
-  // Returns false for a connection that the rules no longer allow.
+  // Returns false if the current TLS settings forbid such a connection.
   bool Permits(bool dialed, bool encrypted) const;
   // Fails all handshakes. Call it before the loop stops.
   void Stop() { handshaker_.Stop(); }
 
  private:
-  // Runs the handshake on another thread, and calls `done` on the loop.
+  // Runs the TLS handshake on another thread, and calls `done` on the loop.
   void Handshake(net::Handshaker::Request request, net::Handshaker::Done done);
   bool IsNode(const tls::Session& session) const;
 

@@ -48,7 +48,7 @@ class Peer {
   Peer(PeerAddress a, std::shared_ptr<PeerCounters> c)
       : address(std::move(a)), counters(std::move(c)), incarnation(address.incarnation) {}
 
-  const PeerAddress address;                     // its incarnation may be outdated
+  const PeerAddress address;                     // address.incarnation may be outdated
   const std::shared_ptr<PeerCounters> counters;  // kept when the address changes
 
   // --- any thread ---
@@ -56,7 +56,7 @@ class Peer {
     a.incarnation = address.incarnation;
     return a == address;
   }
-  // True if `log` is the incarnation that the cluster expects.
+  // Returns true if `log` is the incarnation (disk id) that the cluster expects of this peer, or if it expects none.
   bool Accepts(uint64_t log) const {
     const uint64_t known = incarnation.load(std::memory_order_acquire);
     return known == 0 || known == log;
@@ -70,7 +70,7 @@ class Peer {
     MutexLock lock(mu_);
     queues_[static_cast<size_t>(use)] = std::move(queue);
   }
-  // Removes the queue unless it was replaced.
+  // Clears the queue for `use`, unless a newer connection has already replaced `queue`.
   void DropQueue(QueueUse use, const std::shared_ptr<SendQueue>& queue) {
     MutexLock lock(mu_);
     if (queues_[static_cast<size_t>(use)] == queue) queues_[static_cast<size_t>(use)].reset();
@@ -187,7 +187,7 @@ class Transport::Impl final : public LinkOwner {
   fault::LinkFaults& faults_;
   std::atomic<LogIndex> membership_{0};     // from SetPeers
   std::atomic<NodeId> last_id_{kNoNode};    // from SetPeers
-  std::atomic<bool> restart_{false};        // the group changed
+  std::atomic<bool> restart_{false};        // SetGroup changed group_
   std::atomic<bool> peers_changed_{false};  // the table of peers changed
   std::atomic<bool> stopping_{false};
   bool started_ = false;
@@ -386,7 +386,7 @@ void Transport::Impl::Send(Message message) {
   const fault::LinkVerdict verdict =
       faults_.Evaluate(options_.self, to, MessageTypeName(message.type));
   const std::shared_ptr<SendQueue> queue = peer->queue(QueueUse::kMessages);
-  // Simulates a loss that the sender does not notice.
+  // Drop the message without OnUnreachable, to simulate a loss that the sender does not notice.
   if (verdict.drop && queue != nullptr) return;
   Status status;
   if (queue == nullptr) {
@@ -501,8 +501,8 @@ std::array<uint64_t, kLinkErrors> Transport::refused() const { return impl_->ref
 
 namespace {
 
-// Maximum number of delayed items per link. Beyond it, messages are dropped and a service stream
-// breaks.
+// Maximum number of incoming messages per link that an injected fault may delay. Beyond it, Raft messages are dropped
+// and a service stream breaks.
 constexpr size_t kHeldMax = 65536;
 
 }  // namespace
@@ -519,7 +519,7 @@ bool Transport::Impl::EndIteration() {
   }
   calls_.Pump();
   ReportUnreachablePeers();
-  // A socket that accepts all output at once triggers no OnDrained, so check for more.
+  // A socket that accepts all output at once triggers no OnDrained, so AfterOutput checks for more frames to send.
   loop_.AfterOutput([this] { AfterOutput(); });
   return false;
 }
@@ -1013,7 +1013,7 @@ void Transport::Impl::DownAccepted(Record& record, LinkError error, const Status
              "reason=\"{}\"",
              link.peer(), link.address(), StreamName(link.stream()), reason.message());
   }
-  // Everything received on this link has been delivered.
+  // OnUnreachable promises that everything received on the peer's stream has been delivered, which holds here.
   if (link.stream() == StreamKind::kMessages) return handler_->OnUnreachable(link.peer());
   if (record.peer != nullptr) {
     record.peer->DropQueue(QueueUse::kReplies, link.queue());
@@ -1082,8 +1082,8 @@ Status Transport::Impl::CheckNotCopy(const PeerIdentity& peer) const {
 Status Transport::Impl::CheckMember(Link& link, const PeerIdentity& peer) {
   KIWI_RETURN_IF_ERROR(CheckNotCopy(peer));
   handler_->OnPeerIdentity(peer);
-  // The two nodes have data from different histories of the cluster, and neither can tell which is
-  // current. So neither trusts the other's view of the members.
+  // The peer expects another incarnation of this node, so their data come from different histories of the cluster.
+  // Neither can tell which is current, so refuse without telling the peer that it was removed.
   if (peer.knows != 0 && peer.knows != options_.incarnation) {
     return Deny(Named(peer.id) + " expects another log of node " + std::to_string(options_.self));
   }

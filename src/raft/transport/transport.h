@@ -50,7 +50,7 @@ struct PeerAddress {
   bool operator==(const PeerAddress&) const = default;
 };
 
-// A node's description of itself, sent once the other side has proven that it knows the secret.
+// A node's description of itself, sent in the handshake once the other side has proven that it knows the secret.
 struct PeerIdentity {
   uint64_t cluster_id = 0;
   uint64_t generation = 0;
@@ -69,15 +69,15 @@ struct PeerIdentity {
   bool operator==(const PeerIdentity&) const = default;
 };
 
-// Kind of a service message. The host defines the kinds; the transport looks only at the bits
-// below.
+// Kind of a service message. Users of the transport define the kinds; the transport looks only at the bits
+// kServiceReply and kServiceBulk.
 using ServiceKind = uint8_t;
 // The message is a reply and returns on the stream that the peer opened. Without this bit it is a
 // request and uses the stream that this node opened.
 inline constexpr ServiceKind kServiceReply = 0x80;
-// Uses the low-priority lane for bulk data (snapshot chunks) instead of the command lane.
+// Sends the message with low priority (Lane::kLow). Meant for bulk data such as snapshot chunks.
 inline constexpr ServiceKind kServiceBulk = 0x40;
-// Enough for the largest entry, or as many forwarded bytes, plus headers.
+// Enough for the largest entry, or for forwarded commands of that size, plus headers.
 inline constexpr size_t kMessageBytesMax = kEntryBytesMax + (64 << 10);
 
 struct TransportOptions {
@@ -85,9 +85,8 @@ struct TransportOptions {
   uint64_t incarnation = 0;    // of this node's log
   std::string announced_host;  // address of this node for other nodes
   int announced_port = 0;
-  // Anyone who knows one of these secrets can speak as any node. The first one is used for proofs
-  // and all are accepted, so that the secret can be changed while the cluster runs. Empty: no
-  // secret is needed.
+  // The cluster's secrets (raft.secret). Anyone who knows one can speak as any node. This node connects with the first
+  // and accepts all, so that the secret can be changed while the cluster runs. Empty: no secret is needed.
   std::vector<std::string> secrets;
   std::string bind = "127.0.0.1";  // numeric, "*" or "::*"; empty: does not listen
   int port = 0;                    // 0: any free port, see port()
@@ -97,7 +96,7 @@ struct TransportOptions {
   size_t compress_min_bytes = 64 << 10;
   size_t max_message_bytes = kMessageBytesMax;  // longer incoming messages break the connection
   size_t socket_backlog_bytes = 512 << 10;
-  // Limit for entries and services, uncompressed, that a peer has not processed yet. A heartbeat
+  // Limit for the uncompressed bytes of entries and service messages that a peer has not processed yet. A heartbeat
   // waits for no more than this, however well the data compress.
   size_t window_bytes = 4 << 20;
 
@@ -115,7 +114,7 @@ struct TransportOptions {
   int breaker_failures = 5;
   int64_t ping_interval_ms = 500;  // on an established connection
   int64_t link_timeout_ms = 5000;  // A connection without progress for this long is closed.
-  // Limit for accepted connections. Those of unknown nodes are evicted for newer ones.
+  // Limit for accepted connections. At the limit, a new connection evicts one that has not completed its handshake.
   size_t incoming_max = 64;
   // Calls (calls.h) have at most this many connections in each direction, beside those of members.
   size_t call_links_max = 1024;
@@ -142,13 +141,13 @@ class TransportHandler {
   virtual void OnUnreachable(NodeId peer) = 0;
   virtual void OnService(NodeId from, ServiceKind kind, std::string&& payload) = 0;
   virtual void OnServiceDown(NodeId peer, ServiceEnd end) = 0;
-  // The stream that this node opened is connected and accepts requests.
+  // Reports that this node's service stream to the peer is connected and accepts requests.
   virtual void OnServiceUp(NodeId /*peer*/) {}
   // A peer refused this node because the cluster has removed it, or has replaced its disk. Called for each
   // refusal.
   virtual void OnToldRemoved(NodeId /*by*/) {}
-  // A node of this cluster and generation has identified itself, in either direction. It is refused
-  // afterwards if SetPeers does not name it, or names another log.
+  // Reports a node that has identified itself with this node's cluster id and generation, on a dialed or an accepted
+  // connection. It is still refused afterwards if SetPeers does not list it, or lists another incarnation.
   virtual void OnPeerIdentity(const PeerIdentity& /*peer*/) {}
 };
 
@@ -205,8 +204,8 @@ class Transport {
   int port() const;  // port that it listens on, after Start; 0: none
 
   // --- For any thread, also before Start ---
-  // Only nodes that agree on both values connect as members. With cluster id 0, the initial value,
-  // the transport carries only calls. A change closes the connections of all members.
+  // Sets the cluster id and Membership::generation that a peer must share to connect as a member. With cluster id 0,
+  // the initial value, the transport carries only calls. A change closes the connections of all members.
   void SetGroup(uint64_t cluster_id, uint64_t generation);
   // Replaces the table of peers; this node itself is ignored. Closes connections to nodes that are
   // missing or have a new address. Missing ids up to `last_id` belong to removed nodes, which are
@@ -217,12 +216,12 @@ class Transport {
   // Never blocks. A message is dropped if its peer is unknown or not connected, or if a queue is
   // full; then OnUnreachable follows.
   void Send(Message message);
-  // If ok, the message arrives in order within its lane, or OnServiceDown follows. Otherwise it was
-  // not sent: kBusy (the lane is full), kNetwork (no such stream is connected), kInvalidArgument
-  // (longer than max_message_bytes).
+  // Queues a service message. If it returns ok, the message arrives in order with those of the same priority, or
+  // OnServiceDown follows. Otherwise it was not sent: kBusy (the queue is full), kNetwork (no such stream is
+  // connected), kInvalidArgument (longer than max_message_bytes).
   Status SendService(NodeId to, ServiceKind kind, std::string payload);
-  // Bytes in the kind's lane that were not handed to the socket yet, for pacing. 0 without a
-  // stream.
+  // Returns the bytes queued for `to` in the lane that `kind` uses, so that a sender can pace itself. Returns 0 if the
+  // stream is not connected.
   size_t service_unsent(NodeId to, ServiceKind kind) const;
   // Returns the interface for calling any node by its address.
   Calls& calls();
