@@ -26,7 +26,7 @@ struct AuditStats {
   uint64_t queued_bytes = 0;
   uint64_t write_errors = 0;
   uint64_t lost_by_overflow = 0;  // Lines that did not fit into the queue.
-  uint64_t lost_by_rate = 0;      // Lines of class kStranger that exceeded the rate.
+  uint64_t lost_by_rate = 0;      // Lines of clients without a login that exceeded the rate limit.
 };
 
 struct AuditOptions {
@@ -39,7 +39,7 @@ struct AuditOptions {
 
 config::Rows AuditRows(AuditOptions& o);
 
-// The client that a line names. The views must stay valid during the call that receives them.
+// The client that caused an audit line. The views must stay valid during the call that receives them.
 struct AuditClient {
   uint64_t id = 0;
   std::string_view address;
@@ -97,8 +97,8 @@ class AuditLog {
 
   // The Add methods do nothing while the log is off.
   void AddCall(const AuditClient& client, const AuditCall& call);
-  // `client.user` is the user that was asked for. Leave out an unknown name, which may be a
-  // password.
+  // Records a login attempt. `client.user` is the requested user. The caller must leave it out if no such user exists,
+  // because the name may really be a password.
   void AddLogin(const AuditClient& client, bool accepted,
                 LoginMethod method = LoginMethod::kPassword);
   // Records the users that ACL LOAD has added, changed or deleted, because that command's arguments do not name them.
@@ -106,9 +106,10 @@ class AuditLog {
   void AddRevocation(const AuditClient& client);
   // Records that this leader has admitted the node at `address` to the cluster as `member`.
   void AddAdmission(uint64_t member, std::string_view address);
-  // Records a request that reads, replaces or bars this node's data, authorized by the raft secret.
+  // Records a recovery request: one that reads, replaces or bars access to this node's data,
+  // authorized by the raft secret.
   void AddRecovery(std::string_view request);
-  // Records that this node has skipped a voided record.
+  // Records that this node has skipped a log record that an operator has voided.
   void AddVoid(std::string_view position, std::string_view command);
 
  private:

@@ -36,15 +36,15 @@ std::vector<std::string_view> SplitAtBlanks(std::string_view line) {
   }
 }
 
-// No rule begins with a quote, so a quoted one (QuoteRule) is unambiguous.
+// Undoes QuoteRule. No plain rule begins with a quote, so a rule that does must have been quoted.
 std::string Unquoted(std::string_view rule) {
   std::vector<std::string> words;
   const bool quoted = rule.starts_with('"') && SplitArgs(rule, &words) && words.size() == 1;
   return quoted ? words.front() : std::string(rule);
 }
 
-// Applies the rules of a line, and returns the errors. It reports every unknown name, but only the
-// first other error, and omits that rule because it may hold a password.
+// Applies the rules of one aclfile line to `user`, and returns the errors. Reports every unknown command or category.
+// It reports only the first other error, and omits its rule, which may hold a password.
 std::string ApplyLine(const std::vector<std::string_view>& words, const std::string& where,
                       const AclRuleContext& context, AclUserRules* user) {
   std::vector<std::string> rules;
@@ -85,7 +85,7 @@ AclUserRules DefaultUserOf(const UserOptions& options) {
   return user;
 }
 
-// Returns kInvalidArgument with Redis's message.
+// Reads and parses the aclfile. On failure, returns kInvalidArgument with Redis's message.
 Result<AclUserTable> ReadAclFile(const UserOptions& options) {
   std::ifstream file(options.file, std::ios::binary);
   if (!file) {
@@ -329,8 +329,8 @@ Status ConfiguredUsers::SaveFile() {
 std::vector<std::string> ConfiguredUsers::Lines() const {
   const UserOptions options = config_.Read(UserRows);
   if (!options.file.empty()) return {};
-  // The default user needs no line if requirepass describes it, unless it has one already. That line may be in an
-  // included file, where a rewrite can only override it.
+  // Omit the default user if requirepass describes it fully, unless the configuration already has a `user` line for it.
+  // Such a line may be in an included file, from which CONFIG REWRITE cannot delete it, so it must be overridden.
   AclUserTable listed;
   for (const std::string& line : options.lines)
     (void)AddConfiguredUser(line, options.context, &listed);

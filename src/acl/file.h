@@ -50,10 +50,10 @@ std::optional<config::Conflict> FindConflict(const UserOptions& options);
 // Returns the users that the configuration names, or kConfig if a definition is wrong.
 Result<AclUserTable> ReadConfiguredUsers(const config::Config& config);
 
-// Relates the users in this node's configuration to those of its cluster, which take precedence
-// (membership/cluster_config.h). It reports each user in which the two differ. If the configuration sets a password and
-// the cluster has none, this node demands that password, as a restarted Redis would. It does so until the cluster gets
-// a password or a client of this node removes it. Thread-safe.
+// Compares the users in this node's configuration with the cluster's replicated users, which take precedence
+// (membership/cluster_config.h), and reports each difference. Thread-safe.
+// If the configuration sets a password and the cluster has none, this node still demands it, as a restarted Redis
+// would. That ends when the cluster gets a password, or when a client of this node removes the password.
 class ConfiguredUsers {
  public:
   // `users` and `config` must outlive the object. `table` comes from ReadConfiguredUsers.
@@ -65,14 +65,15 @@ class ConfiguredUsers {
 
   // Makes logins use the configured default user, if there is one, while the cluster's default user needs no password.
   void HoldDefault();
-  // Returns true, and remembers it, if the configuration sets a password and the cluster has none.
+  // Returns true if the configuration sets a password and the cluster has none. ReleaseIfReplicated uses the result.
   bool DetectLocalPassword();
   // Undoes HoldDefault if DetectLocalPassword returned true and the cluster now has a password. Call it periodically.
   void ReleaseIfReplicated();
 
-  // Logs the users that differ. The caller must hold a stripe, unless no client is served yet.
+  // Logs a warning for each configured user that differs from the cluster's. The caller must hold a stripe,
+  // unless no client is served yet.
   void ReportDifferences(const keyspace::Records& records) KIWI_EXCLUDES(mu_);
-  // Returns the reported users that still differ. Later changes by ACL SETUSER do not add to them.
+  // Returns those users from ReportDifferences that still differ. A later ACL SETUSER never adds a user to the list.
   std::vector<std::string> Unapplied() KIWI_EXCLUDES(mu_);
   // Clears Unapplied() after ACL LOAD or ACL SAVE. The default user stays in it if requirepass is still not in force.
   void NoteFilesInForce() KIWI_EXCLUDES(mu_);
@@ -88,14 +89,14 @@ class ConfiguredUsers {
   std::vector<std::string> MakePasswordCommand() const;
 
  private:
-  // Says how the cluster differs from the configuration in this user, or returns an empty text.
+  // Describes how the cluster's user `name` differs from the configured one. Returns an empty text if they are equal.
   std::string_view Difference(const std::string& name) const KIWI_REQUIRES(mu_);
   bool IgnoresPassword() const KIWI_REQUIRES(mu_);
 
   AclUsers& users_;
   const config::Config& config_;
   const AclUserTable table_;
-  std::atomic<bool> holds_{false};  // The result of DetectLocalPassword, until the release.
+  std::atomic<bool> holds_{false};  // Set by DetectLocalPassword, cleared by ReleaseIfReplicated.
   Mutex mu_;
   std::string password_ KIWI_GUARDED_BY(mu_);
   std::vector<std::string> unapplied_ KIWI_GUARDED_BY(mu_);

@@ -28,7 +28,7 @@ uint8_t AccessFor(uint16_t key_flags) {
 
 // Returns true if the command needs the permission for the selected database.
 bool UsesSelectedDatabase(const commands::Command& command) {
-  // Look the row up in the global table, because that one has the categories that clients see.
+  // Use the spec that COMMAND shows. `command` may be a variant with other flags, and so with other ACL categories.
   const commands::CommandSpec& spec = *commands::CommandTable::Get().ById(command.id).spec;
   const bool has_keys = spec.keys.first != 0 || spec.find_keys != nullptr;
   if (has_keys) return (spec.key_flags & commands::kKeyNotKey) == 0;
@@ -92,7 +92,7 @@ const AclPermissions::CommandSet& AclPermissions::Everything() {
   return everything;
 }
 
-// A rule for a container command also covers its subcommands.
+// Returns the command together with its subcommands, because a rule for a container covers them too.
 AclPermissions::CommandSet AclPermissions::SetOf(const commands::Command& command) {
   CommandSet set;
   set.set(static_cast<size_t>(command.id));
@@ -118,7 +118,7 @@ AclPermissions::CommandSet AclPermissions::SetOfCategory(std::string_view name) 
   return category ? sets.at(*category) : CommandSet();
 }
 
-// Ignores names that this build does not know, because another version may have stored them.
+// Turns a selector's rules into a command bitmap. Skips unknown names, which another version may have stored.
 AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules) {
   Selector selector{.rules = rules};
   for (const std::string& rule : rules.commands) {
@@ -217,7 +217,7 @@ bool AclPermissions::AllowsDatabases(const Selector& selector, const commands::C
   if (command.spec->find_databases != nullptr) command.spec->find_databases(args, &positions);
   for (const int at : positions) {
     if (at == commands::kUnnamedKeys) return false;
-    // The command itself rejects an argument that is not a number.
+    // Skip an argument that is not a number, because the handler rejects it.
     int64_t named = 0;
     if (!ParseInt64(args[static_cast<size_t>(at)], &named)) continue;
     if (std::ranges::binary_search(allowed, named)) continue;
@@ -318,7 +318,7 @@ namespace {
 
 constexpr int64_t kSimilarMs = 60'000;
 constexpr size_t kComparedEntries = 10;
-// Longer keys and user names are truncated.
+// ACL LOG truncates keys and user names to this length.
 constexpr size_t kObjectBytesMax = 1024;
 
 bool Similar(const AclLogEntry& a, const AclLogEntry& b) {

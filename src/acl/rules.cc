@@ -36,7 +36,7 @@ constexpr std::string_view kForeignNames[] = {
     "cluster|migrateslots", "cluster|migration", "cluster|syncslots", "hotkeys", "hotkeys|",
     "trimslots"};
 
-// `name` is a rule without its sign, such as "@json" or "cluster|flushslot", in any case.
+// Returns true if `name` is in kForeignNames, in any case. `name` is a rule without its sign, such as "@json".
 bool IsForeignName(std::string_view name) {
   const std::string lower = AsciiLower(name);
   return std::ranges::any_of(kForeignNames, [&](std::string_view foreign) {
@@ -153,7 +153,7 @@ AclError SetDatabases(std::string_view list, AclSelectorRules* selector) {
     const std::string_view text = list.substr(begin, list.find(',', begin) - begin);
     begin += text.size() + 1;
     const char* const end = text.data() + text.size();
-    int64_t db = -1;  // A number that overflows leaves this value.
+    int64_t db = -1;  // from_chars leaves -1 on overflow, which the range check rejects.
     if (text.empty() || std::from_chars(text.data(), end, db).ptr != end) return AclError::kSyntax;
     if (db < 0 || db > INT32_MAX) return AclError::kDatabaseOutOfRange;
     databases.push_back(db);

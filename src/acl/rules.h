@@ -16,7 +16,7 @@ namespace kiwi::acl {
 
 inline constexpr std::string_view kDefaultUser = "default";
 
-// Larger rules would not fit into a log entry that also carries commands.
+// The limit for one user's encoded rules, so that they fit into a log entry together with other commands.
 inline constexpr size_t kUserBytesMax = 16 << 20;
 
 enum KeyAccess : uint8_t { kReadsKeys = 1, kWritesKeys = 2, kReadsAndWritesKeys = 3 };
@@ -48,7 +48,8 @@ struct AclSelectorRules {
 struct AclUserRules {
   bool on = false;
   bool nopass = false;
-  bool skips_sanitize = false;                  // Only displayed. Every payload is checked.
+  // Only displayed: RESTORE always validates its payload.
+  bool skips_sanitize = false;
   std::vector<std::string> passwords;           // SHA-256 hashes, in 64 hexadecimal digits.
   std::vector<AclSelectorRules> selectors{{}};  // The first is the root selector.
   static auto Fields(auto& u) {
@@ -75,8 +76,8 @@ std::string_view AclErrorText(AclError error);
 struct AclRuleContext {
   // The option acl-pubsub-default: new users, new selectors and `reset` allow all channels.
   bool all_channels = false;
-  // Rejects names that this node's command table lacks. The applier turns this off, because another
-  // version may know them.
+  // Whether to reject command names that this node's table lacks. The applier turns this off, because the node that
+  // proposed the rule may run another version.
   bool check_names = true;
 };
 
@@ -104,8 +105,8 @@ bool HasBlanks(std::string_view text);
 std::string EncodeUser(const AclUserRules& user);
 Status DecodeUser(std::string_view encoded, AclUserRules* user);
 
-// kShown is the form in which Redis shows a user. Some rules would be read back wrongly from it, so
-// files use kSaved, which differs only for those rules.
+// The text form of a user's rules. kShown is the form of Redis's ACL LIST. A few rules cannot be parsed back from it,
+// so files use kSaved, which quotes or rewrites those rules.
 enum class AclForm : uint8_t { kShown, kSaved };
 
 // Both return the rules that recreate the selector's patterns, such as "~a*" and "&*".

@@ -21,7 +21,7 @@ std::string UserRecord(std::string_view user) {
   return std::string(kUserRecords) + std::string(user);
 }
 
-// A record that cannot be read allows nothing.
+// Decodes a user's record. If it is malformed, logs an error and returns a disabled user without permissions.
 AclUserRules RulesOf(std::string_view name, const std::string& text) {
   AclUserRules rules;
   if (const Status status = DecodeUser(text, &rules); !status.ok()) {
@@ -68,7 +68,8 @@ std::string AclUser::Describe(AclForm form) const {
   for (size_t i = 0; i < rules.selectors.size(); ++i) {
     std::vector<std::string> words = SelectorRules(*this, i, form);
     for (std::string& word : words) {
-      // Readers split a selector with SplitArgs, and end it at the first word that ends with ')'.
+      // Quote words that the file parser would misread: it splits a selector with SplitArgs,
+      // and ends it at a final ')'.
       const bool misread = i == 0 ? HasBlanks(word) : NeedsQuotes(word) || word.ends_with(')');
       if (misread && form == AclForm::kSaved) word = QuoteRule(word);
     }
@@ -110,7 +111,7 @@ AclUserRef AclUsers::Find(std::string_view name) const {
   const AclUser& user = *it->second;
   if (!held_default_ || name != kDefaultUser || !user.open()) return it->second;
   AclUserRules held = *held_default_;
-  // The cluster's permissions apply as soon as it has a record of this user.
+  // Once the cluster has a record of this user, take the permissions from it. Only the login stays local.
   if (user.digest != 0) held.selectors = user.rules.selectors;
   return std::make_shared<AclUser>(name, user.life, std::move(held), user.digest);
 }
@@ -120,7 +121,7 @@ std::vector<AclUserRef> AclUsers::All() const {
   MutexLock lock(mu_);
   std::vector<AclUserRef> all;
   all.reserve(users_.size());
-  // ACL SAVE and CONFIG REWRITE must not drop a password that only this node demands.
+  // Apply HoldDefault here too, or ACL SAVE and CONFIG REWRITE would drop a password that only this node demands.
   for (const auto& [name, user] : users_) {
     all.push_back(held_default_ && name == kDefaultUser ? default_user : user);
   }
@@ -254,7 +255,7 @@ AclUsers::Map AclUsers::Load(const keyspace::Records& records) {
   return users;
 }
 
-// `text` is the user's record. Only the default user can lack one, and then needs no password.
+// Builds a user from its record `text`. That is null only for a default user without a record, who needs no password.
 AclUserRef AclUsers::Make(std::string_view name, const std::string* text) {
   const auto it = users_.find(name);
   return std::make_shared<AclUser>(name, it == users_.end() ? next_life_++ : it->second->life,
@@ -338,7 +339,8 @@ void DeleteUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
 void ReplaceUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
   AclUserTable users;
   if (!UserTableArgs(args, reply, &users)) return;
-  // Wait for the first leader to store the default user of its configuration. StoreFile would store an open one.
+  // Refuse until the first leader has stored its configured default user. Otherwise StoreFile would store a
+  // default user without a password.
   if (!UsersAreSettled(records) && !users.contains(kDefaultUser)) {
     return reply.Error("TRYAGAIN The new cluster has not stored its users yet");
   }

@@ -40,7 +40,8 @@ struct AclUser {
         permissions(rules) {}
 
   const std::string name;
-  // Identifies the user across changes, and differs if the user is deleted and created again. Local to this process.
+  // An id that stays the same when the user changes, but not when it is deleted and created
+  // again. Local to this process.
   const uint64_t life;
   const uint64_t digest;  // The UserDigest of the user's record.
   const AclUserRules rules;
@@ -69,12 +70,12 @@ class AclUsers final : public keyspace::RecordListener {
   // Loads the users and follows their changes from now on. Call this once, before clients are
   // served and while no entry is being applied.
   void Follow(keyspace::Records* records);
-  // Called on the applying thread when an existing user changes, and must be quick. `now` is null
-  // if the user was deleted. Set it before Follow.
+  // Sets a callback that runs on the applying thread when an existing user changes. It must be quick. `now` is null if
+  // the user was deleted. Set it before Follow.
   using OnChanged = std::function<void(const AclUser& before, const AclUser* now)>;
   void SetOnChanged(OnChanged on_changed) { on_changed_ = std::move(on_changed); }
 
-  // Increases with each change. Never 0.
+  // Returns a number that increases whenever any user changes. Never 0.
   uint64_t version() const { return version_.load(std::memory_order_acquire); }
   // Makes sessions look their user up again, for per-user settings that are stored elsewhere, such
   // as user-priorities.
@@ -89,15 +90,15 @@ class AclUsers final : public keyspace::RecordListener {
   // Returns false once the user was deleted, even if a new user has the same name.
   bool Exists(const AclUser& user) const;
 
-  // Returns true if the records let everybody in without a password.
+  // Returns true if the replicated default user is enabled and needs no password.
   bool RecordsAreOpen() const KIWI_EXCLUDES(mu_);
-  // Until ReleaseDefault, `rules` decide the default user's logins whenever its replicated record has no password.
-  // So a node whose configuration sets a password never admits clients without it.
+  // Makes logins of the default user follow `rules` while its replicated record has no password, until ReleaseDefault.
+  // This way a node whose configuration sets a password never admits clients without it.
   void HoldDefault(const AclUserRules& rules) KIWI_EXCLUDES(mu_);
   void ReleaseDefault() KIWI_EXCLUDES(mu_);
 
-  // A node that has just started may have applied only a part of its log. Find and Authenticate use
-  // the users in `newest` until NoteCaughtUp is called. Call this before the node starts.
+  // Makes Find and Authenticate use the users in `newest` until NoteCaughtUp is called. A node that has just started
+  // may have applied only part of its log, so its own users may be outdated. Call this before the node starts.
   void Presume(const keyspace::Records& newest) KIWI_EXCLUDES(mu_);
   // Notes that the node has applied everything that was acknowledged before its start.
   void NoteCaughtUp() KIWI_EXCLUDES(mu_);
@@ -108,8 +109,8 @@ class AclUsers final : public keyspace::RecordListener {
   AclRuleContext rule_context() const { return {.all_channels = all_channels_}; }
   AclLog& log() { return log_; }
 
-  // Keeps a connection open while it deletes users, so that it gets its reply even if it deletes
-  // its own user.
+  // While this object lives, the client's connection is not closed when its user is deleted. So a client that deletes
+  // its own user still gets the reply.
   class Spared {
    public:
     Spared(AclUsers* users, uint64_t client_id);
@@ -141,7 +142,7 @@ class AclUsers final : public keyspace::RecordListener {
   AclLog log_;
   mutable Mutex mu_;
   Map users_ KIWI_GUARDED_BY(mu_);
-  Map presumed_ KIWI_GUARDED_BY(mu_);  // Empty once the node has caught up.
+  Map presumed_ KIWI_GUARDED_BY(mu_);  // Set by Presume, emptied by NoteCaughtUp.
   std::optional<AclUserRules> held_default_ KIWI_GUARDED_BY(mu_);
   std::string deletions_ KIWI_GUARDED_BY(mu_);  // The text of kDeletedUsersRecord.
   uint64_t next_life_ KIWI_GUARDED_BY(mu_) = 1;
@@ -167,10 +168,11 @@ inline constexpr std::string_view kFileUsersCommand = "_users-file";
 // a new cluster the users of its first leader.
 inline constexpr std::string_view kFirstUsersCommand = "_users-first";
 
-// The common prefix of these commands.
+// The prefix that the names of all internal user commands share.
 inline constexpr std::string_view kUsersCommandPrefix = "_user";
 
-// Applies one of these commands to `records`. Any other command has no effect and gets no reply.
+// Applies an internal user command, such as kSetUserCommand, to `records`. Any other command is
+// ignored without a reply.
 void ApplyUsersCommand(keyspace::Records& records, commands::Args args,
                        protocol::ReplyWriter& reply);
 
@@ -183,7 +185,7 @@ std::vector<std::string> MakeSetUserCommand(std::string_view user, const AclRule
                                             const std::vector<std::string>& rules);
 std::vector<std::string> MakeUsersCommand(std::string_view name, const AclUserTable& users);
 
-// Returns true once users have been set in this cluster.
+// Returns true once the cluster has stored its initial users, that is, once the default user has a record.
 bool UsersAreSettled(const keyspace::Records& records);
 // Returns true if the last applied configuration named this user.
 bool CameFromFile(const keyspace::Records& records, std::string_view name);

@@ -160,7 +160,7 @@ size_t ClientRegistry::Kill(const commands::ClientFilter& filter, uint64_t self_
   for (Stripe& stripe : stripes_) {
     MutexLock lock(stripe.mu);
     for (auto& [id, entry] : stripe.entries) {
-      if (entry.record->Has(ClientRecord::kCloseSoon)) continue;  // Already closing.
+      if (entry.record->Has(ClientRecord::kCloseSoon)) continue;
       if (!filter.Matches(entry.record->Describe(now_ms))) continue;
       ++count;
       if (id != self_id) Close(id, entry);

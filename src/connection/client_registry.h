@@ -56,7 +56,7 @@ class ClientRecord {
     kRedirectBroken = 1u << 12,
     kReplica = 1u << 13,
     kSynchronized = 1u << 14,       // The replica has the data, or is receiving them.
-    kUnconfirmedAccess = 1u << 15,  // The client may get messages on a provisional login.
+    kUnconfirmedAccess = 1u << 15,  // The client may get messages, but its login is unconfirmed.
     kFollowsRedirects = 1u << 16,
     kReadOnly = 1u << 17,  // The client has sent READONLY.
   };
@@ -94,7 +94,6 @@ class ClientRecord {
   static void Count(std::atomic<uint64_t>& total, uint64_t amount) {
     total.store(total.load(std::memory_order_relaxed) + amount, std::memory_order_relaxed);
   }
-  // Returns the memory that the connection holds.
   size_t MemoryBytes() const;
 
   void SetFlag(Flag flag, bool on) {
@@ -107,7 +106,6 @@ class ClientRecord {
   bool Has(Flag flag) const { return (flags.load(std::memory_order_relaxed) & flag) != 0; }
   // Returns true if the connection is about to be closed, for example by CLIENT KILL.
   bool killed() const { return Has(kCloseSoon); }
-  // Returns true if CLIENT UNBLOCK has ended the wait.
   bool unblocked() const { return Has(kUnblocked); }
   // Clears the flags that CLIENT UNBLOCK has set. Returns true if it asked for an error reply.
   bool TakeUnblocked() {

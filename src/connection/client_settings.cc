@@ -155,7 +155,7 @@ std::optional<config::Conflict> FindConflict(const PriorityOptions& options) {
         return config::Conflict{option, "there is no command '" + name + "'"};
     }
   }
-  // The users are not checked, because they may be created later.
+  // The user names are not checked for existence, because the users may be created later.
   constexpr std::string_view kUsers = "runtime.priority.user-priorities";
   if (options.users.size() % 2 != 0)
     return config::Conflict{kUsers, "needs pairs of a user's name and a priority"};

@@ -43,7 +43,7 @@ struct PriorityOptions {
   runtime::Priority others = runtime::Priority::kNormal;
   std::vector<std::string> high_commands;
   std::vector<std::string> low_commands;
-  // Pairs of a user and a level. The level replaces `others`, and caps the priority of the user's commands.
+  // Pairs of a user name and a priority. For that user, the priority replaces `others` and caps `high_commands`.
   std::vector<std::string> users;
 };
 
@@ -76,7 +76,7 @@ class ClientSettings {
     return debug_access_ == DebugAccess::kYes || (debug_access_ == DebugAccess::kLocal && local);
   }
 
-  // FindConflict(options) must have found no conflict.
+  // Applies the options, which must have passed FindConflict.
   void SetDefaultPriorities(const PriorityOptions& options) KIWI_EXCLUDES(mu_);
   // Returns the `table` argument of DefaultPriority for this user.
   size_t PriorityTableOf(std::string_view user) const KIWI_EXCLUDES(mu_);

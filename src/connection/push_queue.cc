@@ -65,7 +65,8 @@ void PushQueue::Wake() {
   t_pending.clear();
 }
 
-// Posts the queue to the client's loop. A connection that is moving has no loop, so SetLoop posts it later.
+// Posts this queue as a task to the client's loop. While the connection moves it has no loop, and
+// SetLoop posts instead.
 void PushQueue::Post() {
   notified_ = false;
   if (loop_ == nullptr || closed_) return;

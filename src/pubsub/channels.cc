@@ -114,7 +114,8 @@ uint64_t Channels::VisitReceivers(SubscriptionKind kind, std::string_view channe
     visit(found->second, /*is_pattern=*/false);
     receivers = found->second.subscribers.size();
   }
-  if (kind == SubscriptionKind::kShardChannel) return receivers;  // Patterns do not match these.
+  // Patterns match no shard channels.
+  if (kind == SubscriptionKind::kShardChannel) return receivers;
   for (const auto& [pattern, subscribed] : table(SubscriptionKind::kPattern)) {
     if (!GlobMatch(pattern, channel)) continue;
     visit(subscribed, /*is_pattern=*/true);

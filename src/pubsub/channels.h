@@ -68,8 +68,8 @@ class Channels {
       KIWI_EXCLUDES(mu_);
   void Remove(SubscriptionKind kind, Subscription* subscription) KIWI_EXCLUDES(mu_);
 
-  // From now on, revokes the subscriptions to shard channels of foreign slots and alerts their
-  // queues. Call this before the first command. Both objects must exist as long as commands run.
+  // From now on, revokes the subscriptions to shard channels whose slot belongs to another shard, and alerts their
+  // clients. Call this before the first command. This object and `slots` must exist as long as commands run.
   void FollowSlots(keyspace::SlotStates* slots);
 
   // Sends a message to the subscribers on this node and returns their number. `kind` is kChannel or
@@ -77,12 +77,12 @@ class Channels {
   // Call PushQueue::Wake afterwards.
   uint64_t Deliver(SubscriptionKind kind, std::string_view channel, std::string_view message,
                    std::optional<bool> tls = std::nullopt) const KIWI_EXCLUDES(mu_);
-  // Returns the number that Deliver would return.
+  // Returns the number of subscribers on this node that a message to `channel` would reach.
   uint64_t Receivers(SubscriptionKind kind, std::string_view channel) const KIWI_EXCLUDES(mu_);
   // Returns false if no channel or pattern has a subscriber, so callers need not build messages.
   bool has_listeners() const { return listeners_.load(std::memory_order_relaxed) != 0; }
 
-  size_t Count(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);  // Counts the names.
+  size_t Count(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);  // Counts the subscribed names.
   uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const KIWI_EXCLUDES(mu_);
   std::vector<SubscriberCount> List(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);
   // Returns the queues of the clients that subscribe to a name that `matches` accepts. `matches`
@@ -91,7 +91,7 @@ class Channels {
   Queues FindSubscribers(FunctionRef<bool(std::string_view name, bool is_pattern)> matches) const
       KIWI_EXCLUDES(mu_);
 
-  // Starts recording the names whose subscriber counts change, for other nodes.
+  // Starts recording the names whose subscriber counts change, so that TakeChanges can pass them to other nodes.
   void NoteChanges() { notes_changes_ = true; }
   bool changed() const { return changed_.load(std::memory_order_relaxed); }
   // Returns the current counts of the names that have changed since the last call.
@@ -139,8 +139,8 @@ class Subscriptions final : public commands::SubscriptionsView {
   size_t bytes() const { return bytes_; }
   // Ends all subscriptions and MONITOR. Messages that have arrived stay in the queue.
   void Clear();
-  // Ends the subscriptions that Channels has revoked. Writes the messages that have arrived, and
-  // then `sunsubscribe` for each of them.
+  // Ends the subscriptions to shard channels whose slot has left this shard. Writes the messages that have arrived, and
+  // then `sunsubscribe` for each ended subscription.
   void EndRevoked(protocol::ReplyWriter& reply);
 
   // --- commands::SubscriptionsView ---
@@ -154,7 +154,7 @@ class Subscriptions final : public commands::SubscriptionsView {
   bool Monitor() override;
 
  private:
-  // The keys point into Channels.
+  // The keys point to the names that Channels stores.
   using ByName = std::unordered_map<std::string_view, std::unique_ptr<Subscription>, StringHash>;
   using ByKind = std::array<ByName, commands::kSubscriptionKinds>;
 

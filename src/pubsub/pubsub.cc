@@ -84,7 +84,7 @@ void HoldbackQueue::DeliverReady() {
     const Held& first = held_.begin()->second;
     if (MustWait(position, first.barrier)) {
       if (bytes_.load() <= kBytesMax && clock_->MonotonicNs() < first.deadline_ns) return;
-      // A peer whose barriers do not arrive must not delay every later message as well.
+      // Stop waiting for the peer whose barrier is overdue, so that it does not delay every later message as well.
       std::erase_if(last_barriers_,
                     [&](const auto& peer) { return IsInTransit(first.barrier, peer.second); });
     }
@@ -244,7 +244,7 @@ void Pubsub::SendToPeers(SubscriptionKind kind, std::string_view channel,
 void Pubsub::SendBarrier(raft::NodeId to) {
   std::string payload;
   PutFixed(&payload, barrier_);
-  // A node that misses a barrier waits for the next one, or gives up.
+  // Ignore a send error: a node that misses a barrier waits for the next one, or times out.
   (void)wire_->Send(to, kBarrierKind, std::move(payload));
 }
 

@@ -46,7 +46,7 @@ namespace kiwi::pubsub {
 // The class is thread-safe.
 class HoldbackQueue {
  public:
-  // The queue copies the texts if the message has to wait.
+  // A view of a message. The queue copies `channel` and `text` if the message has to wait.
   struct Message {
     commands::SubscriptionKind kind = commands::SubscriptionKind::kChannel;
     std::string_view channel;
@@ -62,17 +62,17 @@ class HoldbackQueue {
   HoldbackQueue(Clock* clock, std::function<void(const Message&)> deliver)
       : clock_(clock), deliver_(std::move(deliver)) {}
 
-  // Delivers a direct message after the messages of the entry at `after`.
+  // Delivers a message that bypassed the log, once the messages of the entry at index `after` have been delivered.
   void PushDirect(const Message& message, raft::LogIndex after) KIWI_EXCLUDES(mu_);
-  // Delivers a message of the entry at `index`, which is being applied, after the direct messages
-  // that precede `barrier`.
+  // Delivers a message of the entry at `index`, which is being applied. It waits for the direct messages that its node
+  // sent before the marker `barrier`.
   void PushLogged(const Message& message, raft::LogIndex index, uint64_t barrier)
       KIWI_EXCLUDES(mu_);
   // Notes that the log is applied up to `index`, and delivers the messages that are ready.
   void Advance(raft::LogIndex index) KIWI_EXCLUDES(mu_);
   // Notes that all direct messages that `peer` sent before `barrier` have been pushed.
   void OnBarrier(raft::NodeId peer, uint64_t barrier) KIWI_EXCLUDES(mu_);
-  // Stops waiting for the barriers of `peer`, until the next one arrives.
+  // Stops holding messages for the barriers of `peer`, until that peer's next barrier arrives.
   void ForgetBarriers(raft::NodeId peer) KIWI_EXCLUDES(mu_);
 
   // Returns true if every message that was pushed has been delivered.
@@ -103,8 +103,8 @@ class HoldbackQueue {
 
   Clock* const clock_;
   const std::function<void(const Message&)> deliver_;
-  // Push and Advance each write one of these fields and then read the other, so at least one of
-  // them sees both writes.
+  // Push writes bytes_ and then reads applied_; Advance does the reverse. So at least one of them sees both writes, and
+  // a message that has become ready is not left waiting.
   std::atomic<raft::LogIndex> applied_{0};
   std::atomic<size_t> bytes_{0};
 
@@ -124,13 +124,12 @@ inline constexpr raft::ServiceKind kBarrierKind = 12;
 // The class is thread-safe.
 class Pubsub final : public commands::PubsubView {
  public:
-  // `counts_all_nodes` is false with cluster-enabled, as in a Redis Cluster. The clock must outlive
-  // the object. `applied_index` returns this node's applied index, on any thread.
+  // With `counts_all_nodes`, replies include the subscribers on other nodes. It is false with cluster-enabled, as in a
+  // Redis Cluster. The clock must outlive the object. `applied_index` returns this node's applied index, on any thread.
   Pubsub(bool counts_all_nodes, Clock* clock, std::function<raft::LogIndex()> applied_index);
 
   Channels& channels() { return channels_; }
-  // Makes `feed` receive all messages. Call this before clients connect. The feed must outlive
-  // them.
+  // Makes `feed` receive all messages. Call this before clients connect. The feed must outlive the clients.
   void SetFeed(replication::ReplicationFeed* feed) { feed_ = feed; }
   // Carries the messages of this node's clients to other shards. It gets both logged and direct
   // messages, so that each connection's messages take one route. Any thread may call it, and it
@@ -142,7 +141,7 @@ class Pubsub final : public commands::PubsubView {
   void DeliverRelayed(std::string_view channel, std::string_view message) {
     Deliver(SubscriptionKind::kChannel, channel, message);
   }
-  // A message counts once for each node or shard that it could not be sent to.
+  // Counts dropped messages. A message counts once for each node or shard that it could not be sent to.
   void CountDropped(uint64_t messages) { dropped_.fetch_add(messages, std::memory_order_relaxed); }
   uint64_t dropped() const { return dropped_.load(std::memory_order_relaxed); }
 
@@ -161,7 +160,7 @@ class Pubsub final : public commands::PubsubView {
   void PublishLogged(SubscriptionKind kind, std::string_view channel, std::string_view message,
                      uint64_t barrier);
   void OnEntryBegun(raft::LogIndex index) { applying_ = index; }
-  // Says whether the next records come from a client of this process.
+  // Sets whether the next log records come from a client of this process. Only their messages go to other shards.
   void SetOwnRecords(bool own) { own_records_ = own; }
   // Makes other nodes hold later messages until they have applied the current entry. The entry changes a user, so it
   // may close subscribers that must not get those messages.
@@ -223,7 +222,7 @@ class Pubsub final : public commands::PubsubView {
   std::atomic<bool> any_peer_{false};        // up_ is not empty.
   std::atomic<bool> any_uninformed_{false};  // A peer may be missing from informed_.
 
-  // Held while a barrier is sent, so that no entry names a barrier that has not been sent.
+  // Held while barrier_ is raised and sent, so that no log entry names a barrier that has not been sent to the peers.
   Mutex barrier_mu_;
   uint64_t barrier_ KIWI_GUARDED_BY(barrier_mu_);
   std::atomic<bool> sent_since_barrier_{false};

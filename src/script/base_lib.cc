@@ -20,7 +20,7 @@ int Next(lua_State* L) {
   return 1;
 }
 
-// Upvalue: next.
+// Implements pairs. Its upvalue is the function `next`.
 int Pairs(lua_State* L) {
   luaL_checktype(L, 1, LUA_TTABLE);
   lua_pushvalue(L, lua_upvalueindex(1));
@@ -78,7 +78,7 @@ int SetMetatable(lua_State* L) {
   if (luaL_getmetafield(L, 1, "__metatable"))
     return luaL_error(L, "cannot change a protected metatable");
   lua_settop(L, 2);
-  // Finalizers would reveal when the collector runs.
+  // Refuse __gc, because a finalizer would reveal to the script when the collector runs.
   if (type == LUA_TTABLE) {
     lua_pushliteral(L, "__gc");
     lua_rawget(L, 2);
@@ -89,7 +89,7 @@ int SetMetatable(lua_State* L) {
   return 1;
 }
 
-// Lua's own unpack overflows on ranges that span all integers.
+// Implements unpack. Lua's own version overflows when it computes the length of a huge range.
 int Unpack(lua_State* L) {
   luaL_checktype(L, 1, LUA_TTABLE);
   const int first = luaL_optint(L, 2, 1);
@@ -105,8 +105,8 @@ int Unpack(lua_State* L) {
 
 // --- conversion to text ---
 
-// Returns the number of the object at index 1. Objects are numbered in the order of first use, and
-// then kept alive, so the numbers reveal neither addresses nor collections.
+// Returns the number that tostring shows for the object at index 1, in place of its address. Objects are numbered in
+// the order of first use and then kept alive, so the numbers reveal neither addresses nor garbage collections.
 lua_Integer NumberOfObject(lua_State* L) {
   constexpr int kCountAt = 1;
   PushSlot(L, kObjectNumbers);
@@ -163,12 +163,12 @@ int ToNumber(lua_State* L) {
 
 // --- chunks ---
 
-// Stops the collector while the chunk is parsed, because the parser holds unanchored strings
-// (CVE-2025-49844).
+// Compiles `text` for load and loadstring. Stops the collector meanwhile, because it could free strings that the parser
+// still uses (CVE-2025-49844).
 int LoadText(lua_State* L, std::string_view text, const char* name) {
-  // Restarting the collector makes it take a step, which may have to traverse the largest table.
+  // Also charge for the heap's size: restarting the collector makes it take a step, which may traverse a huge table.
   Charge(L, CompileWork(text) + static_cast<int64_t>(HeapOf(L).used / 64));
-  // Each error scans the name, and shows only its start.
+  // Truncate the chunk's name, because Lua scans all of it for each error message but shows only its start.
   constexpr size_t kNameBytesMax = 256;
   const std::string short_name(name, strnlen(name, kNameBytesMax));
   lua_gc(L, LUA_GCSTOP, 0);
@@ -206,7 +206,7 @@ int Load(lua_State* L) {
 
 // --- errors ---
 
-// As in Redis, an error from redis.call is caught as its text.
+// Implements pcall. As in Redis, an error table from redis.call is replaced by its text.
 int ProtectedCall(lua_State* L) {
   luaL_checkany(L, 1);
   const int status = PassStop(L, lua_pcall(L, lua_gettop(L) - 1, LUA_MULTRET, 0));
@@ -234,7 +234,8 @@ int ProtectedCallWithHandler(lua_State* L) {
   return lua_gettop(L);
 }
 
-// Returns a constant, in kilobytes. The true figure would show the layout of the heap.
+// Implements gcinfo and collectgarbage("count"). Returns a constant, because the true figure would
+// reveal the heap's layout.
 int CountMemory(lua_State* L) {
   lua_pushinteger(L, 32);
   return 1;

@@ -64,7 +64,7 @@ int RotateRight(lua_State* L) {
 }
 int SwapBytes(lua_State* L) { return Push(L, __builtin_bswap32(Bits(L, 1))); }
 
-// A negative number of digits asks for upper case.
+// Implements bit.tohex. A negative number of digits selects upper case.
 int ToHex(lua_State* L) {
   const uint32_t bits = Bits(L, 1);
   const auto digits = lua_isnone(L, 2) ? 8 : static_cast<int32_t>(Bits(L, 2));

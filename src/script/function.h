@@ -15,7 +15,7 @@ enum ScriptFlag : uint32_t {
   kAllowStale = 1u << 2,
   kNoCluster = 1u << 3,
   kAllowCrossSlotKeys = 1u << 4,
-  // The script has no header line, so each of its commands is checked individually.
+  // The script has no #! line that declares flags, so each of its commands is checked individually.
   kUndeclared = 1u << 5,
 };
 
@@ -35,7 +35,7 @@ struct Function {
 std::string ParseScriptHead(std::string_view text, uint32_t* flags);
 // Reads the first line of a library (#!lua name=…). Returns the error, or an empty string.
 std::string ParseLibraryHead(std::string_view text, std::string* name);
-// Names of libraries and functions: letters, digits and underscores.
+// Returns true for a valid name of a library or function: one or more letters, digits and underscores.
 bool IsName(std::string_view name);
 
 }  // namespace kiwi::script

@@ -42,7 +42,7 @@ struct HeapState {
   void Give(void* block, size_t size);
 };
 
-// One thread at a time.
+// Owns the address range of one interpreter. Not thread-safe.
 class Heap {
  public:
   static constexpr size_t kBytes = size_t{256} << 20;  // per script; equal on all nodes
@@ -56,7 +56,7 @@ class Heap {
   bool valid() const { return state_ != nullptr; }  // false if the mapping failed
   HeapState& state() { return *state_; }
 
-  // Returns how much of kBytes was needed so far. Restore resets it to that of the image.
+  // Returns the highest use of the range so far. Restore resets it to the value that was saved in the image.
   size_t peak_bytes() const;
 
   std::string TakeImage() const;

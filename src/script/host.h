@@ -25,7 +25,7 @@ class Host {
                     int64_t* work_left) noexcept = 0;
   // Returns whether the user may run the command, or nullopt if it is unknown.
   virtual std::optional<bool> MayCall(Args args) = 0;
-  // level: 0 debug, 1 verbose, 2 notice, 3 warning.
+  // Implements redis.log. `level` is 0 for debug, 1 for verbose, 2 for notice and 3 for warning.
   virtual void Log(int level, std::string_view text) = 0;
   // Called about every ten thousand instructions. Any result but kNone ends the script, so a
   // replicated run must always return kNone.

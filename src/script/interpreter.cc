@@ -27,7 +27,7 @@ void CollectOnce(lua_State* L) {
   lua_gc(L, LUA_GCSETPAUSE, 200);
 }
 
-// Lua catches this like its own exceptions.
+// Thrown by RaiseStop. Lua's protected calls catch it like a Lua error, so their callers use PassStop to rethrow it.
 struct StopException {};
 
 // Strips the #! line, but keeps its line break so that line numbers stay correct.
@@ -174,7 +174,7 @@ void Charge(lua_State* L, int64_t work) {
 }
 
 int64_t CompileWork(std::string_view text) {
-  // For each of these words, Lua's compiler may walk a list with the jumps of all earlier ones.
+  // Compiling is quadratic in the count of these keywords: for each, Lua may walk the jump list of all earlier ones.
   constexpr std::string_view kJumps[] = {"and", "or", "elseif", "break"};
   const auto is_letter = [](char c) { return (c | 0x20) >= 'a' && (c | 0x20) <= 'z'; };
   int64_t jumps = 0;
@@ -221,15 +221,15 @@ std::string Interpreter::Compile(const Program& program, std::vector<Function>* 
   heap_.Restore(fresh_);
   HeapState& heap = heap_.state();
   heap.budget = kLoadBudget;
-  heap.hash_seed = program.hash_seed;  // The fresh image has no string that depends on it.
+  // Changing the seed is safe, because it affects only long strings and the fresh image has none.
+  heap.hash_seed = program.hash_seed;
   Run run{.registers = program.library ? functions : nullptr};
   heap.run = &run;
   std::string error;
   const std::string_view text = WithoutHead(program.text);
   const bool finished = RunProtected(L_, [&](lua_State* L) {
     MakeNamed(L, text);
-    // Stop the collector while parsing (see LoadText in base_lib.cc). A short text cannot trigger
-    // it.
+    // Stop the collector while parsing (see LoadText in base_lib.cc), unless the text is too short to trigger it.
     const bool may_collect = text.size() > kParsedWithoutCollector;
     if (may_collect) lua_gc(L, LUA_GCSTOP, 0);
     const char* const name = program.library ? "@user_function" : "@user_script";

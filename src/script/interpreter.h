@@ -48,13 +48,13 @@ struct CallResult {
   size_t heap_bytes = 0;    // peak use of Heap::kBytes
 };
 
-// One thread at a time.
+// A Lua state with a cache of compiled programs. Not thread-safe; see InterpreterLease.
 class Interpreter {
  public:
   // Approximate memory of a fresh interpreter.
   static constexpr size_t kFreshBytes = 16 << 10;
-  // Work limits. kBudget is about five seconds, and bounds compilation. All nodes must agree on
-  // them.
+  // Work limits, in VM instructions, on which all nodes must agree. kBudget, about five seconds, bounds the estimated
+  // work of compiling (CompileWork). kLoadBudget bounds the metered work of Load, such as running a library's body.
   static constexpr int64_t kBudget = 1'000'000'000;
   static constexpr int64_t kLoadBudget = 100'000'000;
 

@@ -348,7 +348,7 @@ void Decoder::Word(std::string_view word, Token token) {
   at_ += word.size();
 }
 
-// Uses strtod, so 0x10, inf and nan are numbers too.
+// Parses a number with strtod, so 0x10, inf and nan are accepted too.
 void Decoder::Number() {
   const char first = text_[at_];
   const size_t digits = at_ + (first == '-' || first == '+');
@@ -384,7 +384,8 @@ void AppendUtf8(uint32_t point, std::string* out) {
   }
 }
 
-// *at is the position after the 'u'.
+// Decodes a \u escape or surrogate pair into string_, and advances *at, which starts after the 'u'. Returns false
+// if the escape is malformed.
 bool Decoder::Unicode(size_t* at) {
   const auto read = [&](uint32_t* unit) {
     if (text_.size() - *at < 4) return false;

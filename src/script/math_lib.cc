@@ -55,13 +55,15 @@ int RoundedAtan2(lua_State* L) {
 
 // Multiplies *product by `factor`. Returns false if the result may have been rounded.
 bool MultiplyExactly(double* product, double factor) {
-  constexpr double kMagnitudeMin = 0x1.0p-900;  // Below it, the error itself could underflow.
+  // Below this magnitude, the rounding error that fma computes could underflow to 0.
+  constexpr double kMagnitudeMin = 0x1.0p-900;
   const double before = *product;
   *product *= factor;
   return std::abs(*product) > kMagnitudeMin && std::fma(before, factor, -*product) == 0;
 }
 
-// Computes the powers that need at most one rounding, such as x^2, 2^40 and 10^-3.
+// Computes a power without MPFR if that takes at most one rounding, as for x^2, 2^40 and 10^-3.
+// Otherwise returns nullopt.
 std::optional<double> QuickPower(double base, double exponent) {
   if (exponent == 2) return base * base;
   if (exponent == 0.5 && base > 0) return std::sqrt(base);

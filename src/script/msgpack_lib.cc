@@ -266,7 +266,8 @@ void Reader::Value() {
   }
 }
 
-// Returns up to `limit` values, preceded by the next offset (-1 at the end). A `limit` of 0 returns all, without it.
+// Pushes the next offset (-1 at the end), and then up to `limit` values. If `limit` is 0, pushes
+// all values and no offset.
 int MsgpackUnpack(lua_State* L, lua_Integer limit, lua_Integer offset) {
   const std::string_view in = CheckString(L, 1);
   const auto size = static_cast<lua_Integer>(in.size());

@@ -154,7 +154,8 @@ HeapState* FindHeap(lua_State* L) {
                                                 : nullptr;
 }
 
-// Charges without ending the script, for places that must not throw. The next charge ends it.
+// Charges `work` but never throws, for callers that cannot handle an exception. If the budget is used up, the next Pay
+// or Charge ends the script.
 void Owe(lua_State* L, int64_t work) {
   if (HeapState* const heap = FindHeap(L)) heap->budget -= work;
 }
@@ -167,8 +168,8 @@ void Pay(lua_State* L, int64_t work) {
     RaiseStop(L);
 }
 
-// Lua's hash skips bytes of long strings, so similar values collide. Short strings keep Lua's hash,
-// so that tables have the same order as in Valkey.
+// Hashes long strings in full, because Lua's own hash skips bytes and so makes similar strings collide. Short strings
+// keep Lua's hash, so that tables have the same order as in Valkey.
 uint32_t HashString(lua_State* L, std::string_view text) {
   constexpr size_t kLongBytesMin = 32;
   if (text.size() >= kLongBytesMin) {
@@ -190,7 +191,8 @@ void ChargeValues(lua_State* L, int64_t values) {
 
 int64_t ValuesFrom(lua_State* L, const Value* first) { return StateOf(L).top - first; }
 
-// Lua turns numbers into strings with LUA_NUMBER_FMT.
+// Works like vsprintf. For LUA_NUMBER_FMT, with which Lua prints numbers, it also charges the script and drops the sign
+// of a NaN, which differs between processors.
 int PrintWithoutNanSign(char* out, const char* format, va_list arguments) {
   if (std::strcmp(format, LUA_NUMBER_FMT) != 0) return std::vsprintf(out, format, arguments);
   Owe(t_running, kNumberTextWork);
@@ -200,7 +202,7 @@ int PrintWithoutNanSign(char* out, const char* format, va_list arguments) {
 
 size_t NodeCount(const Table& table) { return size_t{1} << table.log2_node_count; }
 
-// Calls kSet. If that rehashes the table, charges for the array part, which a rehash scans even if its size stays.
+// Calls kSet. If that rehashes the table, charges for the array part, which every rehash scans in full.
 template <auto kSet, typename Key>
 Value* SetAndCharge(lua_State* L, Table* table, Key key) {
   const Node* const nodes = table->nodes;
@@ -264,7 +266,8 @@ Value* SetAt(lua_State* L, Table* table, int index) {
   return SetAndCharge<LuaSetAt>(L, table, index);
 }
 
-// Beyond the array part, Lua doubles an index until it finds nil. On overflow it scans from 1, which is charged here.
+// Wraps the operator #. Beyond the array part, Lua finds the length by doubling an index until it hits nil. If the
+// index would overflow, Lua scans the table from 1 instead. This function detects that case and charges for the scan.
 int Length(Table* table) {
   const int length = LuaLength(table);
   if (length < table->array_size || table->log2_node_count == 0) return length;
@@ -290,13 +293,14 @@ void ReadToken(Lexer* lexer) {
   LuaReadToken(lexer);
 }
 
-// Bytecode can forge any value, so it is parsed as source text, which fails at its first byte.
+// Replaces Lua's bytecode loader, because bytecode can forge any value. Passes the input to the source parser instead,
+// which rejects its first byte.
 void* LoadBytecode(lua_State* L, void* input, void* buffer, const char* name) {
   return LuaParse(L, input, buffer, name);
 }
 
-// Hides the field __mode from the collector, because weak tables would reveal when it has run. One instruction may
-// follow a chain of a hundred metatables, so each lookup is charged.
+// Looks up a metamethod. Charges each lookup, because one instruction may follow a chain of a hundred metatables. Hides
+// __mode, which disables weak tables, because they would reveal when the collector has run.
 const Value* Metafield(Table* metatable, int event, void* name) {
   constexpr int kModeEvent = 3;  // TM_MODE
   if (event == kModeEvent) return nullptr;
@@ -304,7 +308,7 @@ const Value* Metafield(Table* metatable, int event, void* name) {
   return LuaMetafield(metatable, event, name);
 }
 
-// Returns the interpreter's one copy of a string. Charges its bytes, and the strings that collide with it.
+// Finds or creates the interned copy of a string. Charges for its length, and for each collision in its hash bucket.
 void* Intern(lua_State* L, const char* bytes, size_t size) {
   constexpr uint8_t kWhites = 3;  // The collector's two colours for unmarked objects.
   Global& global = *StateOf(L).global;
@@ -337,7 +341,7 @@ void* Intern(lua_State* L, const char* bytes, size_t size) {
   return string;
 }
 
-// Charges for an error. It is a C++ exception, whose cost grows with the number of C calls that it may unwind.
+// Charges for raising a Lua error. Errors are C++ exceptions, whose cost grows with the number of C calls to unwind.
 void Throw(lua_State* L, int status) {
   constexpr int64_t kUnwindWork = 200;
   Owe(L, kUnwindWork * StateOf(L).c_calls);
@@ -357,7 +361,8 @@ void GetElement(lua_State* L, int table, int index) {
   LuaGetElement(L, table, index);
 }
 
-// Compares as in the C locale. Lua calls this once for each part between zero bytes.
+// Replaces strcoll: compares as in the C locale, and charges for the common prefix. Lua calls it once for each
+// NUL-separated part of its strings.
 int Compare(const char* left, const char* right) {
   size_t equal = 0;
   while (left[equal] != 0 && left[equal] == right[equal]) ++equal;

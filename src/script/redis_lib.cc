@@ -28,7 +28,8 @@ struct CallArguments {
   std::string reply;
 };
 
-// Whole numbers get no exponent, so that commands take them as integers.
+// Formats a numeric argument and returns its length. Whole numbers get no exponent, so that
+// commands accept them as integers.
 size_t FormatNumber(double number, std::array<char, kMaxDoubleChars>* digits) {
   constexpr double kIntegerMax = 0x1p62;
   const auto integer = static_cast<int64_t>(std::abs(number) <= kIntegerMax ? number : 0.5);
@@ -94,7 +95,8 @@ int CallCommand(lua_State* L, bool raise) {
   }
   constexpr size_t kKeptReplyBytes = 1 << 20;
   const size_t reply_bytes = t_call.reply.size();
-  if (HeapOf(L).budget < 0) std::string().swap(t_call.reply);  // The next line ends the script.
+  // If the budget is used up, the Charge below ends the script, so free the reply first.
+  if (HeapOf(L).budget < 0) std::string().swap(t_call.reply);
   Charge(L, 150 + static_cast<int64_t>(reply_bytes / 16));
   if (const std::string_view error = protocol::ErrorOf(t_call.reply); !error.empty()) {
     Fail(L, raise, error);
@@ -194,7 +196,7 @@ int SetResp(lua_State* L) {
   return 0;
 }
 
-// Only validates its argument, because the log replicates calls and not effects.
+// Implements redis.set_repl. It only validates its argument, because the Raft log replicates whole script calls.
 int SetReplication(lua_State* L) {
   if (lua_gettop(L) != 1) RaiseError(L, "ERR server.set_repl() requires one argument.");
   const lua_Number flags = lua_tonumber(L, 1);
@@ -283,7 +285,7 @@ uint32_t FlagsAt(lua_State* L, int index) {
   return flags;
 }
 
-// Leaves the callback on the top of the stack.
+// Parses the table form of redis.register_function's arguments. Leaves the callback on top of the stack.
 Function NamedFunction(lua_State* L) {
   if (!lua_istable(L, 1)) {
     RaiseError(

@@ -158,8 +158,9 @@ class ValueWriter {
     if (type == LUA_TSTRING) CountBytes(lua_objlen(L_, -1));
     return true;
   }
-  // A table may refer to one string or table many times, so the reply can be far larger than the
-  // script's memory. The count does not depend on the client's protocol version.
+  // Charges for one value of `bytes`, and stops the script if the reply exceeds the heap's size. That can
+  // happen because a table may refer to one value many times. The count ignores the client's RESP
+  // version, so that all nodes agree.
   void CountBytes(size_t bytes) {
     constexpr size_t kValueBytes = 8;
     Charge(L_, kValueWork + static_cast<int64_t>(bytes / 16));
@@ -274,7 +275,7 @@ void ValueWriter::Entries(bool with_values) {
   }
 }
 
-// An array ends at its first nil.
+// Writes the table on top of the stack: as a special type if it encodes one, or else as an array up to its first nil.
 void ValueWriter::Table() {
   if (SpecialTable()) return;
   int count = 0;

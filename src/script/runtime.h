@@ -43,8 +43,8 @@ inline HeapState& HeapOf(lua_State* L) {
 }
 inline Run& RunOf(lua_State* L) { return *static_cast<Run*>(HeapOf(L).run); }
 
-// Accounts for a buffer that a library function holds outside the heap while it calls back into the script. Such calls
-// can nest, so raises an error if all held buffers together exceed the size of the heap.
+// Accounts for a buffer that a library function, such as gsub, keeps outside the Lua heap while it calls back into the
+// script. Such calls can nest, so the constructor raises an error if all held buffers together exceed Heap::kBytes.
 class HeldBuffer {
  public:
   HeldBuffer(lua_State* L, std::string_view buffer) : run_(RunOf(L)), before_(run_.held_bytes) {
@@ -66,9 +66,9 @@ class HeldBuffer {
 void Charge(lua_State* L, int64_t work);
 // Returns the most work that compiling the text takes.
 int64_t CompileWork(std::string_view text);
-// Takes the status of lua_pcall, lua_resume or luaL_loadbuffer, and returns it unless the script must
-// end. Call it before looking at the stack: after an exception that is not its own, such as a stop, Lua
-// leaves an unset slot in place of the error.
+// Returns `status`, the result of lua_pcall, lua_resume or luaL_loadbuffer. If the script must end, raises the stop
+// again instead, so that scripts cannot catch it. Call it before reading the stack: after catching a foreign exception
+// such as a stop, Lua leaves an uninitialized slot in place of the error.
 inline int PassStop(lua_State* L, int status) {
   if (status < 0 || HeapOf(L).stop != Stop::kNone || HeapOf(L).budget < 0) [[unlikely]]
     RaiseStop(L);
@@ -91,8 +91,8 @@ inline void PushString(lua_State* L, std::string_view text) {
   lua_pushlstring(L, text.data(), text.size());
 }
 
-// Processors make NaNs with different signs and payloads. Each number passes through this function
-// before it becomes text or bytes.
+// Replaces every NaN by one fixed NaN, because its sign and payload differ between processors. Each number must pass
+// through this function before it becomes text or bytes.
 inline double CanonicalNumber(double number) {
   return std::isnan(number) ? std::numeric_limits<double>::quiet_NaN() : number;
 }
@@ -105,12 +105,12 @@ double Power(lua_State* L, double base, double exponent);
 
 // Indexes in the Lua registry.
 enum Slot : int {
-  kGlobals = 1,       // the table that the view _G reads from
+  kGlobals = 1,       // the real globals, of which _G is a read-only view
   kGlobalsMeta,       // the metatable of _G
   kLoadGlobals,       // the globals while a library is loading
   kStringMeta,        // the metatable of strings, read-only
   kGlobalsMetaView,   // the metatable of _G as scripts see it
-  kLibraryFunctions,  // by name
+  kLibraryFunctions,  // a library's callbacks by name, or a script's compiled chunk
   kObjectNumbers,     // the objects that tostring has seen, with their numbers
 };
 inline void PushSlot(lua_State* L, Slot slot) { lua_rawgeti(L, LUA_REGISTRYINDEX, slot); }
@@ -118,14 +118,15 @@ inline void SetSlot(lua_State* L, Slot slot) { lua_rawseti(L, LUA_REGISTRYINDEX,
 
 // Replaces the table on the top of the stack by a view, which reads through to it and refuses changes.
 void Protect(lua_State* L);
-// Returns whether the value is a view, and then pushes its table. That table must not reach a script.
+// If the value at `index` is a view made by Protect, pushes the underlying table and returns true. That table is
+// writable, so it must never reach a script.
 bool PushProtected(lua_State* L, int index);
 int RefuseChange(lua_State* L);  // Raises the error for a write to a view.
 
 // Builds the sandbox. Globals and the fields of `redis` are created lazily.
 void MakeSandbox(lua_State* L);
-// Creates the globals and fields that the program's text mentions, so that they are part of its
-// image.
+// Creates the globals and the fields of `redis` that the program's text mentions, so that they become part of its
+// cached heap image and need not be created in each call.
 void MakeNamed(lua_State* L, std::string_view program);
 // Creates the globals for loading a library: only `redis`, in which an unknown field is an error.
 void MakeLoadGlobals(lua_State* L);

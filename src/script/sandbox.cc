@@ -13,8 +13,8 @@ namespace kiwi::script {
 
 // --- Lua's own libraries ---
 //
-// The sandbox borrows functions from Lua's own libraries. These are opened once, in a separate
-// interpreter, so that their garbage does not end up in every program's image.
+// The sandbox borrows functions from Lua's standard libraries. It opens them once, in a separate interpreter,
+// because opening them leaves garbage that would be copied into each script's saved heap (heap.h).
 
 namespace {
 
@@ -50,7 +50,7 @@ StandardLibrary TakeLibrary(lua_State* L) {
 const StandardLibrary& LibraryOf(std::string_view name) {
   using Libraries = std::map<std::string_view, StandardLibrary>;
   static const Libraries& libraries = *new Libraries([] {
-    // Do not charge the script that happens to run first, or nodes would diverge.
+    // Do not charge this one-time work to the running script. That script differs between nodes, so they would diverge.
     const RunningState no_script(nullptr);
     lua_State* const L = luaL_newstate();
     KIWI_CHECK(L != nullptr, "no memory for Lua's libraries");
@@ -108,7 +108,8 @@ int MissingGlobal(lua_State* L) {
                     lua_tostring(L, 2));
 }
 
-// For __index(table, name): creates the named member and pushes it.
+// Implements __index(table, name): creates the named member, stores it and pushes it. Returns
+// false for an unknown name.
 bool MakeMember(lua_State* L, std::span<const Member> members) {
   constexpr int64_t kMostWork = 1000;  // upper bound for creating a library
   if (lua_type(L, 2) != LUA_TSTRING) return false;
@@ -139,7 +140,7 @@ void PushRedis(lua_State* L) {
   Protect(L);
 }
 
-// Pushes the global `redis`, which it makes first if necessary.
+// Pushes the value of the global `server`, which is the same table as `redis`. Creates that table if necessary.
 void PushServer(lua_State* L) {
   static constexpr Member kRedis[] = {{"redis", PushRedis}};
   PushSlot(L, kGlobals);
@@ -240,8 +241,8 @@ bool MentionsMethod(std::string_view program) {
 
 int RefuseChange(lua_State* L) { return luaL_error(L, "Attempt to modify a readonly table"); }
 
-// A view's metatable holds the registry at this index. No script can reach the registry, or that
-// metatable, so no script can imitate a view.
+// Marks a read-only view (Protect): its metatable holds the Lua registry at this index. No script can reach the
+// registry or that metatable, so no script can forge the mark.
 constexpr int kViewMark = 1;
 
 void Protect(lua_State* L) {
@@ -287,7 +288,7 @@ void MakeNamedMembers(lua_State* L, std::span<const Member> members, std::string
 }
 
 void MakeNamed(lua_State* L, std::string_view program) {
-  // These functions let a program enumerate globals or fields, so all of them must exist.
+  // With these names a program can reach globals or fields that its text does not mention, so create all of them.
   const bool all = MentionsAny(program, {"_G", "getmetatable", "load", "loadstring"});
   const bool all_fields = all || MentionsAny(program, {"next", "pairs", "rawget"});
   PushSlot(L, kGlobals);

@@ -149,7 +149,7 @@ size_t PatternMatch::ItemEnd(size_t p) {
   return p + 1;
 }
 
-// p is at the '[', last at its ']'.
+// Returns true if `c` matches the set that spans pattern_[p], its '[', to pattern_[last], its ']'.
 bool PatternMatch::MatchesSet(char c, size_t p, size_t last) {
   steps_left_ -= static_cast<int64_t>((last - p) / 2);
   bool wanted = true;
@@ -338,8 +338,8 @@ size_t PatternMatch::MatchBackReference(size_t s, char digit) {
 
 // --- string.format ---
 //
-// Implements string.format. In Lua's own, the processor decides about numbers that do not fit an integer:
-// `%x` of -1 is ffffffffffffffff on x86-64, and 0 on ARM. This one gives the result of x86-64 everywhere.
+// Lua's own version casts numbers to integers, and the result for one out of range depends on the processor: `%x` of -1
+// is ffffffffffffffff on x86-64, and 0 on ARM. This version gives the result of x86-64 everywhere.
 
 // Consumes the flags, width and precision of a conversion, and returns them with a leading %.
 std::string TakeModifiers(lua_State* L, std::string_view* format) {
@@ -364,7 +364,7 @@ std::string TakeModifiers(lua_State* L, std::string_view* format) {
   return modifiers;
 }
 
-// As in Lua, the text ends at its first NUL.
+// Appends `value`, printed with a printf conversion. As in Lua, the text ends at its first NUL.
 template <typename Value>
 void AppendPrinted(const std::string& conversion, Value value, std::string* out) {
   std::array<char, 512> text;  // The longest text is that of 1e308 by %99.99f.
@@ -469,7 +469,7 @@ void PushCapture(lua_State* L, const PatternMatch& match, std::string_view subje
   PushString(L, subject.substr(capture.begin, static_cast<size_t>(capture.size)));
 }
 
-// If there are no captures and `whole` is set, pushes the whole match instead.
+// Pushes the captures and returns their number. If there are none and `whole` is set, pushes the whole match instead.
 int PushCaptures(lua_State* L, const PatternMatch& match, std::string_view subject, bool whole,
                  size_t begin, size_t end) {
   const int count = match.captures() == 0 && whole ? 1 : match.captures();
@@ -484,7 +484,7 @@ size_t StartArg(lua_State* L, int argument, size_t size) {
   return std::min(static_cast<size_t>(std::max<ptrdiff_t>(start - 1, 0)), size);
 }
 
-// Takes linear time, unlike std::string_view::find.
+// Returns the position of `text` at or after `from`, or npos. Takes linear time, unlike std::string_view::find.
 size_t FindPlain(std::string_view subject, std::string_view text, size_t from) {
   const void* const found =
       memmem(subject.data() + from, subject.size() - from, text.data(), text.size());
@@ -530,7 +530,7 @@ int FindOrMatch(lua_State* L, bool find) {
 int Find(lua_State* L) { return FindOrMatch(L, true); }
 int Match(lua_State* L) { return FindOrMatch(L, false); }
 
-// Upvalues: subject, pattern, next position.
+// The iterator that string.gmatch returns. Its upvalues are the subject, the pattern and the next position.
 int NextMatch(lua_State* L) {
   const std::string_view subject = StringAt(L, lua_upvalueindex(1));
   const std::string_view pattern = StringAt(L, lua_upvalueindex(2));
@@ -621,7 +621,7 @@ int Replace(lua_State* L) {
   size_t at = 0;
   PatternMatch match(subject, pattern, 0);
   while (count < most) {
-    match.set_steps_left(HeapOf(L).budget);  // A replacement function may have used some.
+    match.set_steps_left(HeapOf(L).budget);  // A callback may have used part of the budget.
     size_t end = 0;
     const bool found = match.MatchAt(at, &end);
     Finish(L, match);
@@ -672,7 +672,7 @@ int ChargeResult(lua_State* L) {
   return results;
 }
 
-// Returns only the signature, so that no bytecode leaves the interpreter.
+// Implements string.dump. Returns only Lua's signature bytes, so that no bytecode leaves the interpreter.
 int Dump(lua_State* L) {
   luaL_checktype(L, 1, LUA_TFUNCTION);
   lua_pushliteral(L, LUA_SIGNATURE);

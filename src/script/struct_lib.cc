@@ -253,7 +253,7 @@ int StructUnpack(lua_State* L) {
         PushString(L, data.substr(at, size));
         ++results;
         break;
-      default: {  // s
+      default: {  // 's': a NUL-terminated string
         const size_t end = data.find('\0', at);
         Charge(L, static_cast<int64_t>((std::min(end, data.size()) - at) / 64));
         if (end == std::string_view::npos) return luaL_error(L, "unfinished string in data");

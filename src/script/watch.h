@@ -15,7 +15,7 @@
 
 namespace kiwi::script {
 
-// Watches one call. Host::Poll drives it.
+// Tracks one running script. Host::Poll calls Poll, which reports the script as busy once it exceeds the threshold.
 class WatchedCall {
  public:
   // `killable` must be false for a replicated call, which every node has to finish.

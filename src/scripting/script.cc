@@ -59,8 +59,8 @@ void ScriptKill(Context& ctx) {
   error.empty() ? ctx.reply.Ok() : ctx.reply.Error(error);
 }
 
-// A script runs on all nodes and restarts at its first write, so there is no single run to step
-// through.
+// Accepts only SCRIPT DEBUG NO. Kiwi has no debugger: a script restarts at its first write and then runs on all nodes,
+// so there is no single run to step through.
 void Debug(Context& ctx) {
   if (ctx.args.size() > 4) return ReplySubcommandError(ctx, "SCRIPT");
   if (ctx.args.size() == 4 && !EqualsIgnoreCase(ctx.args[3], "lua")) {
@@ -86,7 +86,7 @@ constexpr CommandSpec kScriptSubcommands[] = {
           "Removes all stored scripts."},
          {.tips = kTipsForAllNodes}),
     Help("5.0.0"),
-    // kCheap makes it run on a net loop, because scripts may occupy all workers.
+    // kCheap runs SCRIPT KILL on a net loop, because long-running scripts may occupy all workers.
     Spec("kill", ScriptKill, 2, kNoScript | kAllowBusy | kCheap, kNoKeys,
          {"", "2.6.0", "O(1)", "Ends the script that runs."},
          {.tips = "request_policy:all_shards response_policy:one_succeeded"}),

@@ -22,7 +22,7 @@ inline constexpr std::string_view kUnknownScript = "NOSCRIPT No matching script.
 // The most work that a call may do on a net loop, about a quarter of a millisecond.
 inline constexpr int64_t kQuickScriptWork = 50'000;
 
-// The logged form: _script logged-name numkeys key... arg... (see LoggedScriptName).
+// The internal write for a script call: `_script logged-name numkeys key... arg...` (see LoggedScriptName).
 inline constexpr std::string_view kLoggedScript = "_script";
 
 // The script or function that a call runs.
@@ -37,19 +37,19 @@ struct ScriptTarget {
 };
 ScriptTarget FindScript(Args args, keyspace::ScriptStore& scripts);
 
-// Decisions of the node that admitted the call, which the script's commands must obey. They depend on
-// that node's state at that moment, so the log carries them to the other nodes.
+// The settings and state, on the node that received a script call, that the script's commands depend on. The log record
+// carries them, so that every node runs the script under the same conditions.
 struct ScriptAdmission {
   bool out_of_memory = false;    // Commands that may add memory fail until the script has written.
   bool cluster_mode = false;     // The rules of cluster_mode.h apply.
-  bool allow_all = false;        // DEBUG SET-DISABLE-DENY-SCRIPTS has lifted the flag noscript.
+  bool allow_all = false;        // Allows kNoScript commands (DEBUG SET-DISABLE-DENY-SCRIPTS).
   std::string_view write_error;  // Writes fail with this error, unless it is empty.
   std::string_view receivers;    // From ReceiverCounts::Encode.
   uint64_t barrier = 0;          // From PubsubView::Barrier, if the script may publish.
   std::string_view renames;      // From Renames::Encode.
 };
 
-// The conditions under which a call runs as a read, and the outcome of that run.
+// The inputs and the outcome of an attempt to run a script as a read, without the log.
 struct ScriptRun {
   enum class End : uint8_t {
     kAnswered,
@@ -74,8 +74,8 @@ inline Args ScriptInputs(Args args) { return args.subspan(3); }
 // Returns true if the text of the script, or one of its inputs, names PUBLISH or SPUBLISH.
 bool MayPublish(Args args, const ScriptTarget& target);
 
-// Returns the second argument of the logged form. It encodes the program, the admission, and the
-// user if that user is restricted.
+// Returns the `logged-name` argument of kLoggedScript. It encodes which program to run, `admission`, and the user's
+// name unless the user is unrestricted.
 std::string LoggedScriptName(Args args, const ScriptTarget& target, const acl::AclUser& user,
                              const ScriptAdmission& admission);
 
@@ -88,10 +88,10 @@ bool NamesMissingScript(std::string_view logged_name, keyspace::ScriptStore& scr
 
 // Returns the text, SHA-1 or function name in a result of LoggedScriptName, or "" if that result is malformed.
 std::string_view LoggedProgram(std::string_view logged_name);
-// Returns the SHA-1 or the function's name, however the call has named its program.
+// Returns the script's SHA-1 or the function's name for a result of LoggedScriptName. Hashes the text of an EVAL.
 std::string LoggedProgramName(std::string_view logged_name);
 
-// Returns all arguments of the logged form. They point into `args` and `logged_name`.
+// Returns the kLoggedScript command for a call with `args`. The views point into `args` and `logged_name`.
 std::vector<std::string_view> LoggedScriptArgs(Args args, std::string_view logged_name);
 
 }  // namespace kiwi::commands

@@ -21,9 +21,8 @@
 
 namespace kiwi::commands {
 
-// The replies of PUBLISH in a script. Subscribers differ between nodes, but a script must behave
-// the same on all of them. So the proposer counts the receivers, and the log record carries the
-// counts.
+// Provides the replies of PUBLISH in a script. Subscribers differ between nodes, but a script must behave the same on
+// all of them. So the proposing node counts the receivers, and the log record carries the counts.
 //
 // Lives for one call of a script. Not thread-safe.
 class ReceiverCounts {
@@ -64,7 +63,7 @@ struct ScriptCommand {
 class ScriptHost final : public script::Host {
  public:
   struct Options {
-    bool may_write = false;  // The script is applied. Otherwise its first write ends the run.
+    bool may_write = false;  // True on the applier. If false, the first write abandons the run.
     bool read_only = false;  // Writes are errors.
     ScriptAdmission admission;
     Args keys;                           // The declared keys.
@@ -95,7 +94,7 @@ class ScriptHost final : public script::Host {
 
   // Lets scripts call commands with kNoScript, for tests (DEBUG SET-DISABLE-DENY-SCRIPTS).
   static void AllowAll(bool on);
-  // Returns this node's setting. Only admission may read it, since other nodes have their own.
+  // Returns this node's AllowAll setting. Read it only to fill in ScriptAdmission, because other nodes may differ.
   static bool AllowsAll();
 
   // Sets a function that sees every command that a script calls. Must be set before the first
@@ -104,9 +103,10 @@ class ScriptHost final : public script::Host {
   static void SetObserver(Observer observer);
 
  private:
-  // Returns the command, or null. With renames, *args points to a translated copy that is valid until the next Find.
+  // Looks up the command in *args, or returns null. If rename-command is in use, points *args to a copy with the
+  // original name, which is valid until the next Find.
   const Command* Find(Args* args);
-  // Returns the text of the refusal, or an empty string. Sets `denied` if a permission is missing.
+  // Returns the error if the script may not call the command, or an empty string. Sets *denied if ACL is the reason.
   std::string Refusal(const Command& command, Args args, acl::Denied* denied);
   // Returns false if the run must be abandoned.
   bool CheckAndRun(Args args, protocol::ReplyWriter& reply);

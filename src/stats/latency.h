@@ -28,7 +28,7 @@ struct LatencySample {
 struct LatencyEvent {
   std::string name;
   std::vector<LatencySample> samples;  // Oldest first.
-  // These three cover every occurrence, including those whose samples were dropped.
+  // The maximum, total and count cover every occurrence, including those whose samples were dropped.
   int64_t all_time_max_ms = 0;
   int64_t total_ms = 0;
   int64_t count = 0;

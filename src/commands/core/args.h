@@ -101,7 +101,7 @@ class ArgParser {
     return value;
   }
   bool EatFlag(std::string_view word, bool* flag) { return Eat(word) && (*flag = true); }
-  // Fails with a syntax error if *chosen already holds another of the alternatives.
+  // Consumes one of `keywords` into *chosen. Fails with a syntax error if *chosen already holds a different one.
   template <typename T, size_t kCount>
   bool EatExclusive(const Keyword<T> (&keywords)[kCount], std::optional<T>* chosen,
                     size_t values = 0) {
@@ -118,7 +118,7 @@ class ArgParser {
     Require(!done());
     return done() ? std::string_view() : args_[at_++];
   }
-  // Returns no arguments if fewer than `count` are left.
+  // Consumes and returns the next `count` arguments. If fewer are left, fails with `error` and returns none.
   Args Take(uint64_t count, std::string_view error = kSyntaxError);
   template <typename T, size_t kCount>
   T Choose(const Keyword<T> (&keywords)[kCount], std::string_view error = kSyntaxError) {
@@ -127,15 +127,15 @@ class ArgParser {
     return value.value_or(keywords[0].value);
   }
   int64_t Int(std::string_view error = kNotInteger);
-  // Fails with `error` also for an integer below `min`, and then returns `min`.
+  // Parses an integer. If it is below `min`, fails with `error` and returns `min`.
   int64_t IntAtLeast(int64_t min, std::string_view error);
-  // Fails with an error that names the inclusive bounds, and then returns `min`.
+  // Parses an integer. If it is outside [min, max], fails with an error that names both bounds and returns `min`.
   int64_t IntBetween(int64_t min, int64_t max);
   double Double(std::string_view error = kNotFloat);
 
   // --- errors ---
 
-  // Has no effect after an earlier error, or if `error` is empty.
+  // Records `error`, unless an earlier error is recorded or `error` is empty.
   void Fail(std::string_view error = kSyntaxError);
   void Require(bool condition, std::string_view error = kSyntaxError) {
     if (!condition) Fail(error);
@@ -167,7 +167,7 @@ bool CountArg(Context& ctx, std::string_view text, int64_t* count);
 // Parses the index of an existing database.
 bool DbArg(Context& ctx, std::string_view text, int* index);
 
-// Returns true if the arguments from args[at] on are ASYNC, SYNC or nothing. Kiwi treats all alike.
+// Returns true if the arguments from args[at] on are ASYNC, SYNC or nothing. Kiwi treats the three alike.
 bool IsFlushMode(Args args, size_t at);
 
 // Looks up the key and notes the access. Sets *object to null if the key is missing, and fails if
@@ -175,8 +175,7 @@ bool IsFlushMode(Args args, size_t at);
 bool FindOfType(Context& ctx, std::string_view key, keyspace::Type type,
                 const keyspace::Object** object);
 
-// Replies with the error for a wrong number of arguments, where the row's arity cannot express the
-// rule.
+// Replies with the error for a wrong number of arguments, for rules that CommandSpec::arity cannot express.
 void ReplyArityError(Context& ctx, std::string_view name);
 
 struct ExpireUnit {
@@ -185,8 +184,8 @@ struct ExpireUnit {
 
   bool operator==(const ExpireUnit&) const = default;
 };
-// Converts an expiry argument to a time of the replicated clock. Fails with "invalid expire time
-// in '<name>' command" if the time overflows, or if `positive_only` is set and it is not above 0.
+// Converts an expiry argument to a time of the replicated clock. Fails with "invalid expire time in '<name>' command"
+// if the time overflows, or if `positive_only` is set and the argument is not above 0.
 bool ExpireArg(Context& ctx, std::string_view text, ExpireUnit unit, bool positive_only,
                std::string_view name, int64_t* at_ms);
 
@@ -196,8 +195,8 @@ class ReplyBound {
  public:
   explicit ReplyBound(Context& ctx) : ReplyBound(ctx.reply, ctx.deferred) {}
   explicit ReplyBound(protocol::ReplyWriter& reply, DeferredReply* deferred = nullptr);
-  // Returns false, after replying with an error, if this many bulk strings cannot fit. Call it
-  // before writing anything.
+  // Returns false if a reply of `bulks` bulk strings would be too large, even with empty strings. The handler must then
+  // return. Call it before writing anything.
   bool Admits(uint64_t bulks);
   // Returns true if the reply grew too large and was replaced by an error. The handler must then
   // return.

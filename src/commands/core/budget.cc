@@ -62,8 +62,8 @@ Cost CostOfStream(const keyspace::Stream& stream) {
 
 bool HasCursor(const Object& object) { return RowOf(object.type()).cursor != nullptr; }
 
-// Returns the cost of reading and copying a whole value. The estimate walks the value, which is
-// cheap compared with that cost.
+// Returns the cost of reading and copying a whole value. Visits every element, which is cheap
+// compared with copying them.
 Cost CostOfValue(const Object* object) {
   Cost cost;
   if (object == nullptr) return cost;
@@ -84,7 +84,7 @@ size_t CountElements(const Object* object) {
   return object != nullptr && HasCursor(*object) ? WalkElements(*object).size : 0;
 }
 
-// The values that a call names. Missing keys are null.
+// The values of a call's keys: the sources that it reads, and the target that it overwrites. Missing keys are null.
 class NamedValues {
  public:
   NamedValues(const Command& command, Args args, const Db& db) {
@@ -104,7 +104,7 @@ class NamedValues {
 
   const std::vector<const Object*>& sources() const { return sources_; }
 
-  // Adds the cost of storing a result in the target, if there is one, to the cost of computing it.
+  // Returns the cost of the whole call, given the cost of computing its result. Accounts for the target's old value.
   Cost Storing(const Cost& result) const {
     const Cost replaced = CostOfValue(target_);
     return {.work = kElementWork + result.work + replaced.work,
@@ -131,9 +131,9 @@ Cost ExcessOf(const Command& command, Args args, const Db& db) {
   return CostFunctionOf(command) == MeteredCost ? Cost() : CostOfRepeatedKeys(command, args, db);
 }
 
-// Charges a call's estimates to `budget`, and returns false if the call must be refused. CommandSpec::excess must fit,
-// but CommandSpec::cost may overdraw. Estimating may walk the keys, so an overdrawn budget refuses the call
-// without an estimate. `adjust` may lower each estimate.
+// Charges a call's two estimates to `budget`, after `adjust` has had the chance to lower each. Returns false if the
+// call must be refused. CommandSpec::excess must fit, but CommandSpec::cost may overdraw. Computing the latter may
+// visit whole values, so a budget that is already overdrawn refuses the call first.
 bool TakeEstimates(const Command& command, Args args, const Db& db, Budget& budget,
                    FunctionRef<Cost(Cost)> adjust) {
   const CostFunction cost = CostFunctionOf(command);
@@ -199,7 +199,8 @@ Cost CostOfIntersection(const Command& command, Args args, const Db& db) {
   return values.Storing(cost);
 }
 
-// For each later source, the handler either reads it whole or looks up the first source's members, whichever is faster.
+// Assumes, like the handlers, the faster of two methods for each later source: reading it whole, or looking up the
+// first source's members in it.
 Cost CostOfDifference(const Command& command, Args args, const Db& db) {
   const NamedValues values(command, args, db);
   const std::span<const Object* const> sources = values.sources();
@@ -234,7 +235,7 @@ Cost CostOfRepeatedKeys(const Command& command, Args args, const Db& db) {
 }
 
 Cost CostOfStringTo(uint64_t end, Args args, const Db& db) {
-  // The handler refuses a longer string with the error that Redis gives.
+  // Charge nothing for a string above the limit, so that the client gets Redis's error from the handler.
   if (std::cmp_greater(end, db.keyspace().Get(&KeyspaceOptions::proto_max_bulk_len))) return {};
   const Object* const object = db.FindNoTouch(args[1]);
   if (object != nullptr && object->type() != keyspace::Type::kString) return {};
@@ -264,7 +265,7 @@ bool TransactionEstimate::Add(const Command& command, Args args, int64_t db_inde
     return true;
   }
   const Db db(keyspace_, static_cast<int>(db_index), access_);
-  // All estimates start from the present value of a key, so only the largest one for a key counts.
+  // Each estimate measures growth from the key's size before the transaction, so count only the largest per key.
   return TakeEstimates(command, args, db, budget_, [&](Cost cost) {
     if (cost.growth == 0) return cost;
     int64_t& counted = growth_by_target_[{db_index, cost.target}];

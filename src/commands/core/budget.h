@@ -24,7 +24,7 @@ inline constexpr std::string_view kOverBudget =
 inline constexpr std::string_view kTransactionOverBudget =
     "EXECABORT Transaction discarded because it exceeds apply-work-limit or apply-growth-limit.";
 
-// The work of looking up or storing one element, and the growth of an element beyond its bytes.
+// The Cost of one element: the work to look it up or store it, and its memory overhead in bytes.
 inline constexpr int64_t kElementWork = 100;
 inline constexpr int64_t kElementGrowth = 32;
 
@@ -39,7 +39,7 @@ struct Cost {
   std::string_view target = {};  // The key that the call replaces or extends.
 };
 
-// The work and growth that a unit may still use. Not thread-safe.
+// The work and memory growth that a command, transaction or script may still use. Not thread-safe.
 class Budget {
  public:
   // Starts with the limits of the keyspace's settings.
@@ -58,7 +58,7 @@ class Budget {
   }
   // Takes the cost if it fits. Otherwise exhausts the budget and returns false.
   [[nodiscard]] bool Take(const Cost& cost);
-  // Forgets any overdraft and adds the allowance.
+  // Raises negative balances to 0, and then adds `allowance`.
   void Grant(const Cost& allowance);
 
  private:
@@ -72,25 +72,24 @@ class Budget {
 inline void Spend(Budget* budget, const Cost& cost) {
   if (budget != nullptr) budget->Spend(cost);
 }
-// Charges the conversion of a float from or to `text`, which may have 5,000 digits, and returns the text.
+// Charges `budget` for parsing or printing the float in `text`, which may have 5,000 digits. Returns `text`.
 template <typename Text>
 Text SpendOnFloat(Budget* budget, Text text) {
   Spend(budget, {.work = 8 * static_cast<int64_t>(text.size())});
   return text;
 }
-// Returns a copy of the unit's budget with the allowance added, for a handler that learns its cost
-// only while it reads its input.
+// Returns a copy of ctx.budget, or a fresh budget if that is null, with `allowance` added. For handlers that learn
+// their cost only while they read their input.
 Budget BudgetWith(const Context& ctx, const Cost& allowance);
-// Replies with kOverBudget and exhausts the unit's budget. The handler must not have changed
-// anything.
+// Replies with kOverBudget and exhausts ctx.budget, if there is one. The handler must not have changed anything.
 void RefuseOverBudget(Context& ctx);
 
 // --- for CommandSpec::cost ---
 
-// For a call whose work is bounded by its arguments, by its reply (reads only), or by what it
-// removes.
+// Returns a cost of zero. For commands whose work is bounded by their arguments, by the data that they remove, or
+// (reads only) by their reply.
 Cost NoCost(const Command& command, Args args, const keyspace::Db& db);
-// For a handler that calls Spend itself. Unlike NoCost, it makes the call fail if the
+// For commands whose handler calls Spend itself. Unlike with NoCost, the call is refused if the
 // budget is already overdrawn.
 Cost MeteredCost(const Command& command, Args args, const keyspace::Db& db);
 // For a call that reads all its keys completely, and may store all that it has read.
@@ -131,7 +130,8 @@ class TransactionEstimate {
   TransactionEstimate(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access)
       : keyspace_(keyspace), access_(access), budget_(keyspace) {}
 
-  // Adds the next write, whose texts must outlive this object. Returns false if it does not fit.
+  // Adds the transaction's next write. Returns false if it exceeds the budget. The strings in `args`
+  // must outlive this object.
   [[nodiscard]] bool Add(const Command& command, Args args, int64_t db_index);
 
  private:
@@ -143,7 +143,7 @@ class TransactionEstimate {
 
 // --- for CommandSpec::growth ---
 
-// Returns the most memory that `bytes` take. The allocator rounds up by as much as a quarter.
+// Returns the most memory that an allocation of `bytes` takes. The allocator rounds up by as much as a quarter.
 constexpr uint64_t Allocated(uint64_t bytes) { return bytes + bytes / 4; }
 
 // Returns the growth of a write after which the string at args[1] has at least `end` bytes.

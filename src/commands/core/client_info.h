@@ -57,7 +57,7 @@ struct ClientInfo {
   int shard_subscriptions = 0;
   int queued_commands = -1;  // -1 outside MULTI.
   size_t watched_keys = 0;
-  size_t query_bytes = 0;  // Input that follows the executing batch.
+  size_t query_bytes = 0;  // Received bytes that are not yet being executed.
   size_t query_free_bytes = 0;
   size_t argument_bytes = 0;  // Input of the executing command.
   size_t queued_bytes = 0;    // Commands queued by MULTI.
@@ -93,13 +93,13 @@ std::string ClientFlags(const ClientInfo& client);
 // Returns one line of CLIENT LIST, without the line break.
 std::string FormatClientInfo(const ClientInfo& client);
 
-// All conditions that are set must hold.
+// Selects the connections that meet all conditions which are set.
 struct ClientFilter {
   std::vector<uint64_t> ids;  // Sorted. Empty matches all.
   std::optional<ClientType> type;
   std::string address;  // Empty matches all.
   std::optional<std::string> user;
-  uint64_t except_id = 0;                            // 0 excludes nobody.
+  uint64_t except_id = 0;                            // Client id to leave out, or 0.
   std::function<bool(const ClientInfo&)> condition;  // May be empty.
 
   bool Matches(const ClientInfo& client) const;

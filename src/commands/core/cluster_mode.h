@@ -26,8 +26,8 @@ inline bool ChangesAllSlots(const Command& command) {
 // Returns true if this shard serves the slots of all keys of the call. The caller holds a stripe.
 bool ServesKeys(const keyspace::Keyspace& keyspace, const Command& command, Args args);
 
-// Returns the error for a call that uses a second database or keys that it does not name, or an
-// empty string. The arity must have been checked.
+// Returns the error for a call that cluster mode forbids, or an empty string. Forbidden calls use a database other than
+// 0, or keys that no argument names. The arity must have been checked.
 inline std::string_view ClusterModeError(const Command& command, Args args) {
   return command.spec->cluster_mode_error == nullptr ? std::string_view()
                                                      : command.spec->cluster_mode_error(args);

@@ -16,12 +16,12 @@ struct ClusterNode {
   int tls_port = 0;   // 0 without TLS. Equal to `port` if the node has no plain port.
   int bus_port = 0;   // The raft.port.
   bool leader = false;
-  bool linked = true;    // This node has a connection to it.
+  bool linked = true;    // The local node is connected to this member.
   bool failed = false;   // The node has been silent for too long.
   int64_t heard_ms = 0;  // Unix time of its last message, or 0 for this node or if there was none.
   int64_t lag_s = 0;     // The time since heard_ms.
-  bool loading = false;  // It receives a snapshot, or has no data yet. Only the leader knows this.
-  uint64_t offset = 0;   // Its position in the log. A follower knows only its own.
+  bool loading = false;  // Receiving a snapshot, or without data. Known only to the leader.
+  uint64_t offset = 0;   // Position in the log. A follower knows only its own.
   int64_t linked_since_ms = 0;  // Unix time, or 0 if unknown.
   uint64_t bytes_queued = 0;    // Waiting to be sent to the node.
 

@@ -31,11 +31,11 @@ class DeferredReply {
   // when it runs. It must not change data, because it may never run.
   using Write = std::function<bool(protocol::ReplyWriter& reply)>;
 
-  // `may_block` describes the handler's thread. With kNo nothing can be deferred, because deferred
+  // `may_block` says whether the handler's thread may block. If it may not, Accepts() returns false, because deferred
   // work takes locks and may run long.
   explicit DeferredReply(MayBlock may_block)
       : may_block_(may_block), copies_left_(kMaxBytesAtOnce) {}
-  // For a reply that nobody reads. Large values are left out.
+  // Returns an instance for a reply that nobody will read, so handlers leave large values out.
   static DeferredReply Unread() {
     DeferredReply deferred(MayBlock::kYes);
     deferred.unread_ = true;
@@ -45,8 +45,8 @@ class DeferredReply {
   DeferredReply(DeferredReply&&) = default;
   DeferredReply& operator=(DeferredReply&&) = default;
 
-  // Must be called before Add. If it returns false, the handler returns, and the read runs again on
-  // a worker.
+  // Returns true if parts may be deferred on this thread. Call it before Add. On false the handler must return, and the
+  // read runs again on a worker.
   bool Accepts() {
     refused_ = refused_ || may_block_ == MayBlock::kNo;
     return !refused_;
@@ -60,15 +60,15 @@ class DeferredReply {
 
   bool refused() const { return refused_; }
   bool pending() const { return next_ < parts_.size() || !dropped_.empty(); }
-  // Returns true between two calls of Run. The buffer then holds only the next portion.
+  // Returns true if Run has been called but has not yet written all parts.
   bool begun() const { return begun_; }
   // Estimates the bytes that are still to be written.
   size_t bytes() const { return bytes_ + tail_.size() - tail_used_; }
-  // The bytes that all commands which share this object may still copy under their locks.
+  // The bytes that may still be copied under stripe locks, by all commands that share this object (see CopyBudget).
   size_t& copies_left() { return copies_left_; }
-  // Writes pending parts into the buffer of the replies until it holds `enough` bytes. While
-  // pending() is true, the caller may empty the buffer and call again. Returns false if a Write returned
-  // false; the read must then run again.
+  // Writes pending parts into `buffer`, the handlers' reply buffer, until it holds `enough` bytes. While
+  // pending() is true, the caller may empty the buffer and call again. Returns false if a Write returned false;
+  // the read must then run again.
   bool Run(std::string* buffer, size_t enough = std::string::npos);
 
  private:
@@ -84,9 +84,10 @@ class DeferredReply {
   bool refused_ = false;
   size_t bytes_ = 0;
   size_t copies_left_;
-  std::vector<Part> parts_;    // In order of their offsets.
-  size_t next_ = 0;            // Index of the next part to write.
-  std::vector<Part> dropped_;  // Kept until no stripe is held.
+  std::vector<Part> parts_;  // In order of their offsets.
+  size_t next_ = 0;          // Index of the next part to write.
+  // Parts removed by TakeBack. Freed later, because their cursors must not be destroyed while a stripe is held.
+  std::vector<Part> dropped_;
   bool begun_ = false;
   std::string tail_;  // The replies after the first part, set aside by the first Run.
   size_t tail_used_ = 0;
@@ -120,7 +121,7 @@ class HeldString {
  public:
   // `object` may be null if `bytes` is empty.
   HeldString(keyspace::Keyspace& keyspace, const keyspace::Object* object, std::string_view bytes);
-  // No stripe may be held. The view is valid as long as this object.
+  // Returns the bytes, which stay valid as long as this object. The caller must hold no stripe.
   std::string_view Bytes();
 
  private:

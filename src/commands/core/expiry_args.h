@@ -11,7 +11,7 @@
 
 namespace kiwi::commands {
 
-// One internal write removes at most this many expired fields. All nodes must use the same number.
+// The most fields that one kExpireFieldsCommand removes. All nodes must use the same number.
 inline constexpr size_t kExpiredFieldsMax = 256;
 
 // Internal write that deletes those of its keys that have expired at its log position. Without
@@ -19,11 +19,10 @@ inline constexpr size_t kExpiredFieldsMax = 256;
 inline constexpr std::string_view kExpireCommand = "_expire";
 // Internal write that deletes up to kExpiredFieldsMax expired fields from the hashes at its keys.
 inline constexpr std::string_view kExpireFieldsCommand = "_expire_fields";
-// Internal write with the arguments `log-index key...`. Deletes those of the keys that have not
-// changed since the index.
+// Internal write `_evict log-index key...`. Deletes each key that has not changed since that log index.
 inline constexpr std::string_view kEvictCommand = "_evict";
 
-// The options EX, PX, EXAT and PXAT, and the keyword that a command offers in their place.
+// The parsed expiry option of a command such as SET or GETEX: EX, PX, EXAT, PXAT, or else KEEPTTL or PERSIST.
 struct ExpiryOption {
   // Consumes one of the options or `keyword`, which is "keepttl" or "persist". An option may be
   // repeated, but two different ones are a syntax error.
@@ -37,9 +36,10 @@ struct ExpiryOption {
 // The options NX, XX, GT and LT.
 class ExpireConditions {
  public:
-  // Adds options to those of earlier calls. Returns the text of an error, or an empty string.
+  // Parses `options`, and keeps those of earlier calls. Returns the text of an error, or an empty string.
   [[nodiscard]] std::string Parse(Args options);
-  // `old_ms` may be kNoExpiry, which counts as later than every time.
+  // Returns true if the conditions allow changing an expiry from `old_ms` to `new_ms`. `old_ms` may be kNoExpiry, which
+  // counts as later than every time.
   bool Allow(int64_t old_ms, int64_t new_ms) const;
 
  private:

@@ -36,7 +36,7 @@ constexpr bool kChecksKeys = true;
   return keys;
 }
 
-// Returns the result of `function`. Debug builds assert that it touches only the checked keys.
+// Returns function(context). Debug builds assert that it touches only the keys that CheckedKeys returns.
 template <typename Function>
 auto WithCheckedKeys(const Command& command, Context& context, Function function) {
   if constexpr (kChecksKeys) {
@@ -69,7 +69,7 @@ bool MayUseSlots(const keyspace::Keyspace& keyspace, const Command& command, Arg
   return ChangesAllSlots(command) ? !slots.handing_over() : ServesKeys(keyspace, command, args);
 }
 
-// Returns the listener of a slot migration that must see the call, or null.
+// Returns the listener of a running slot migration if it must be told about this write, or else null.
 keyspace::SlotWatch::Listener* WatchOf(keyspace::Keyspace& keyspace, const Command& command,
                                        const HandlerCall& call) {
   keyspace::SlotWatch::Listener* const watch = keyspace.slot_watch().listener();
@@ -104,7 +104,7 @@ void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const Han
   if (fault::PoisonEnabled()) [[unlikely]]
     fault::RunPoison(call.args);
   keyspace::SlotWatch::Listener* const watch = WatchOf(keyspace, command, call);
-  // The migration target cannot replay SPOP or field expiry with the same result, so record their effects for it.
+  // Replaying SPOP or field expiry on the target of a slot migration could give another result, so record the effects.
   const bool notes_effects =
       watch != nullptr && (command.spec->group == Group::kSet || command.Is(kInternal));
   std::vector<std::vector<std::string>> effects;

@@ -12,7 +12,7 @@ namespace kiwi::commands {
 // Returns true if the database exists. A log entry may name one that no longer does.
 bool HasDatabase(const keyspace::Keyspace& keyspace, uint64_t index);
 
-// Fields without a comment are those of Context.
+// The inputs of one call of a handler. Fields without a comment mean the same as in Context.
 struct HandlerCall {
   Args args;
   int64_t db = 0;
@@ -26,8 +26,8 @@ struct HandlerCall {
   Budget* budget = nullptr;
 };
 
-// The caller holds the stripes of the command, exclusively if it writes. A call that exceeds its
-// budget, or uses a slot that is not served, is answered with an error instead.
+// Runs the command's handler. Replies with an error instead if the call exceeds its budget or uses a slot that this
+// shard does not serve. The caller holds the command's stripes, exclusively if it writes.
 void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
                  protocol::ReplyWriter& reply);
 

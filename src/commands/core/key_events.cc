@@ -43,7 +43,7 @@ void RaiseByRule(const KeyEvents& events, const ChangedKey& change, bool is_firs
 }  // namespace
 
 void AddChange(const keyspace::KeyChange& change, std::vector<ChangedKey>* changes) {
-  // A value changes more than once if it is converted to another encoding or replaces another one.
+  // One command can change a key several times, by converting or replacing its value. Merge those into one entry.
   if (changes->empty() || changes->back().db != change.db || changes->back().key != change.key) {
     changes->push_back({.db = change.db,
                         .key = std::string(change.key),
@@ -65,7 +65,7 @@ void ForEachKeyEvent(std::span<const ChangedKey> changes, const keyspace::Cause&
   const Command* const command = CommandTable::Get().FindByName(cause.command);
   const KeyEvents events = command != nullptr ? command->spec->events : KeyEvents();
 
-  // A placed value is announced first, and counts as new even if it replaces another one.
+  // RENAME, MOVE, COPY and RESTORE raise "new" for their target first, even if they overwrite an existing key.
   const bool places = PlacesValue(events);
   if (places && changes.back().exists) raise(changes.back(), {'n', "new"});
   for (const ChangedKey& change : changes) {

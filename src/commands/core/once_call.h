@@ -19,8 +19,8 @@ struct InnerCall {
   Args args;  // The tail of the outer arguments.
 };
 
-// Returns the call that `args` make if ONCE can wrap it. It must be a write of keys or a script,
-// fit one log record, and never wait. Internal commands and ONCE itself do not qualify.
+// Looks up the command that `args` name, and returns it if ONCE can wrap it. The command must be a write of keys or a
+// script, fit one log record, and never wait. Internal commands and ONCE itself do not qualify.
 std::optional<InnerCall> FindWrappable(Args args);
 
 // Returns the inner call if `command` is ONCE and can wrap it. `args` may have any length.

@@ -14,7 +14,8 @@
 
 namespace kiwi::commands {
 
-// Flags of operator commands that may wait, and so run on workers. They need data, which even a removed node has.
+// Flags of operator commands that may wait, and so run on workers. They are refused while the node loads its data, but
+// allowed while that data is stale, as on a removed node.
 inline constexpr uint32_t kWithData = kAdmin | kNoScript | kNoAsyncLoading | kNoMulti | kStale;
 // Flags of operator commands that answer from memory without waiting.
 inline constexpr uint32_t kAtOnce = kLoading | kStale | kNoScript;
@@ -62,7 +63,7 @@ class MapEntry {
   bool is_number_ = false;
 };
 
-// Writes a map. The caller must append `further` pairs of a name and a value.
+// Writes a map that starts with `entries`. The caller must then write `further` more pairs of a name and a value.
 inline void ReplyMap(protocol::ReplyWriter& reply, const std::vector<MapEntry>& entries,
                      size_t further = 0) {
   reply.Map(entries.size() + further);

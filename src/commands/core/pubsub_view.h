@@ -35,8 +35,8 @@ class SubscriptionsView {
   }
 };
 
-// The channels of the cluster. Without cluster-enabled the counts cover all nodes, and may be a few
-// milliseconds old. With it they cover only this node, as in Redis Cluster. Thread-safe.
+// The cluster's publish/subscribe channels. Without cluster-enabled, subscriber counts cover all nodes and may be a few
+// milliseconds old. With it, they cover only this node, as in Redis Cluster. Thread-safe.
 class PubsubView {
  public:
   virtual ~PubsubView() = default;
@@ -45,8 +45,9 @@ class PubsubView {
   // which also reaches patterns, or kShardChannel.
   virtual uint64_t Publish(SubscriptionKind kind, std::string_view channel,
                            std::string_view message) = 0;
-  // Returns a marker for all messages that this node has published so far, or 0 if it has no peers. Every node
-  // delivers a logged message that carries the marker only after those messages.
+  // Returns a marker that stands for all messages that this node has published so far, or 0 if it has
+  // no peers. A message that is published through the log can carry the marker, and every node then
+  // delivers it after those messages.
   virtual uint64_t Barrier() = 0;
   // Returns the number that Publish would return, and sends nothing.
   virtual uint64_t Receivers(SubscriptionKind kind, std::string_view channel) const = 0;
@@ -64,14 +65,14 @@ class PubsubView {
 inline constexpr std::string_view kLoggedPublish = "_publish";
 inline constexpr std::string_view kLoggedShardChannel = "shard";
 
-// Returns the kind of channel of a command with Special::kPublish. Only a shard channel counts as a key.
+// Returns kShardChannel for SPUBLISH and kChannel for PUBLISH. Only SPUBLISH declares its channel as a key.
 inline SubscriptionKind PublishedKind(const Command& command) {
   return command.spec->keys.first != 0 ? SubscriptionKind::kShardChannel
                                        : SubscriptionKind::kChannel;
 }
 
-// Returns the arguments for the log. They point into the parameters. `receivers` is the reply and `barrier` the
-// result of PubsubView::Barrier, both in decimal.
+// Returns the kLoggedPublish command for a PUBLISH or SPUBLISH. The views point into the parameters. `receivers` is the
+// client's reply and `barrier` the result of PubsubView::Barrier, both in decimal.
 inline std::vector<std::string_view> LoggedPublishArgs(const Command& command, Args args,
                                                        std::string_view receivers,
                                                        std::string_view barrier) {

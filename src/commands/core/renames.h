@@ -32,8 +32,8 @@ class Renames {
   bool empty() const { return encoded_.empty(); }
   std::string_view encoded() const { return encoded_; }
 
-  // Returns the original name of the command that a client calls `name`, in any case. That is `name`
-  // itself if no rename concerns it, and nullopt if the command has lost this name.
+  // Maps `name`, as a client sends it in any letter case, to the command's original name. Returns `name` itself if no
+  // rename affects it, and nullopt if the name was renamed away or disabled.
   std::optional<std::string_view> Resolve(std::string_view name) const;
 
   // Works like CommandTable::Find, and puts the original name into `args` if it finds a command.

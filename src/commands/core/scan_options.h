@@ -16,12 +16,12 @@ namespace kiwi::commands {
 // thousand inner stars matches nothing.
 class KeyPattern {
  public:
-  // Matching is charged to `budget`, if given. Nothing matches once that is overdrawn.
+  // Matches() charges its work to `budget`, if given, and may return false once the budget is overdrawn.
   explicit KeyPattern(std::string_view glob, Budget* budget = nullptr);
 
   bool Matches(std::string_view text) const;
-  // slow() and hopeless() judge the matching work since Forget(). A slow pattern must not be matched
-  // while a stripe is held, and a hopeless one ends the scan.
+  // slow() and hopeless() say whether matching has been expensive since the last Forget(). Once slow() is true, further
+  // matching must wait until the stripes are released. Once hopeless() is true, the scan must end.
   bool slow() const { return excess_ > kSlowExcess; }
   bool hopeless() const { return excess_ > kHopelessExcess; }
   void Forget() { excess_ = 0; }
@@ -39,7 +39,7 @@ class KeyPattern {
   mutable size_t excess_ = 0;
 };
 
-// The options own their texts, so deferred work may keep a copy.
+// The parsed options of a scan. They own their strings, so a deferred reply may keep a copy.
 struct ScanOptions {
   uint64_t cursor = 0;
   size_t count = 10;
@@ -77,7 +77,7 @@ class ScanReply {
   size_t count_ = 0;
 };
 
-// Charges a walk over at most `keys` keys, and over the empty slots between them.
+// Charges ctx.budget for visiting up to `keys` keys of the database, including the empty hash table slots between them.
 void SpendOnWalk(Context& ctx, uint64_t keys);
 // Writes the reply to a SCAN of the database.
 void ScanKeys(Context& ctx, const ScanOptions& options);

@@ -86,7 +86,7 @@ class KeyspaceView {
 // A change of the users, functions or settings of a sharded cluster (shard/log/shared_state.h).
 struct SharedChange {
   std::vector<std::string> args;  // A write for which IsSharedChange holds.
-  // The write has no effect unless the first shard's record of the client's user has this digest.
+  // The calling user. The write takes effect only if the first shard's record of that user has `user_digest`.
   std::string user;
   uint64_t user_digest = 0;
 
@@ -113,7 +113,7 @@ class SharedView {
   virtual SharedOutcome Change(const SharedChange& change) = 0;
 };
 
-// The objects are thread-safe and outlive every command. The view does not own them.
+// The parts of the server that handlers may use. The objects are not owned, are thread-safe, and outlive every command.
 struct ServerView {
   Clock* clock = nullptr;  // The machine's clock, not the replicated one.
   bool cluster_enabled = false;

@@ -50,8 +50,8 @@ class SessionView {
 
   virtual bool authenticated() const = 0;
   virtual const acl::AclUser& user() const = 0;  // The default user before AUTH.
-  // Records a login attempt, which may delay the reply. `right` says whether the password was correct. Returns false if
-  // the login must fail.
+  // Records a login attempt for rate limiting, which may delay the reply. `right` says whether the password was
+  // correct. Returns false if the login must fail.
   virtual bool ThrottleLogin(bool right) { return right; }
   // Switches to `user`. The caller has verified the password.
   virtual void LogIn(std::shared_ptr<const acl::AclUser> user, std::string_view password) = 0;
@@ -86,7 +86,8 @@ class SessionView {
   virtual replication::ReplicaClient& replica() = 0;
 };
 
-// Returns the current state of the caller's own connection. Describe alone may lag by one batch.
+// Returns session.Describe() with the current database, RESP version and priority. Describe() alone may miss changes by
+// the commands of the running batch.
 inline ClientInfo DescribeSelf(const SessionView& session) {
   ClientInfo info = session.Describe();
   info.db = session.db();

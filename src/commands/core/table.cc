@@ -106,8 +106,8 @@ bool NamesTarget(const CommandSpec& spec, Args args) {
 struct CommandTable::Impl {
   std::vector<Command> commands;
   std::deque<CommandSpec> specs;  // With their defaults resolved.
-  // Copies of commands with the flags that they really run with, which differ from those that COMMAND shows: a read for
-  // kWritesIfStored without a target, and a write for kLogged.
+  // Copies of the commands that run with other flags than COMMAND shows. A kWritesIfStored command without a target
+  // runs as a read, and a kLogged command as a write.
   std::deque<Command> variants;
   std::vector<const Command*> variants_by_id;
   std::vector<const Command*> by_id;

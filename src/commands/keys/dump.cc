@@ -37,8 +37,8 @@ using protocol::ReplyWriter;
 
 constexpr size_t kStreamPartBytes = 80;  // The memory of an entry or a consumer, without its names.
 
-// Looking up a group or a consumer compares whole names, which may be huge. So consumers and
-// pending entries are added in batches that are larger than these names.
+// Copies the consumer group `from` into the stream `to`, and calls `added` with the bytes of each batch. Each batch
+// looks up the group and its consumers by name. Names may be huge, so batches grow with them to amortize the lookups.
 void MergeGroup(const keyspace::StreamGroup& from, Stream& to, FunctionRef<void(size_t)> added) {
   constexpr size_t kBatchBytes = 64 << 10;
   std::vector<std::pair<const keyspace::StreamConsumer*, std::vector<keyspace::StreamId>>> batch;
@@ -104,9 +104,8 @@ void MergeProducers(const keyspace::StreamProducers& from, Stream& to,
   });
 }
 
-// Adds the entries, groups, consumers and pending entries of `from` to `to`. Calls `added` with the
-// memory of each part, and `added` may empty `to`. Returns false unless the entries of `from` come
-// after those of `to`.
+// Adds the entries, groups, consumers and pending entries of `from` to `to`. After each part, calls `added` with the
+// part's memory; that callback may empty `to`. Returns false unless all entries of `from` come after those of `to`.
 bool MergeStream(const Stream& from, Stream& to, FunctionRef<void(size_t bytes)> added) {
   bool ordered = true;
   from.ForEachLeaf([&](const keyspace::StreamLeaf& leaf) {
@@ -118,7 +117,7 @@ bool MergeStream(const Stream& from, Stream& to, FunctionRef<void(size_t bytes)>
   return ordered;
 }
 
-// Of the Store functions below, only StoreString sets the key's expiry. Store() sets it for the other types.
+// Only StoreString sets the key's expiry. For the other types, Store() sets it afterwards.
 void StoreString(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms) {
   StringSet(db, key, value.elements.front(), at_ms);
 }
@@ -159,7 +158,7 @@ void StoreHash(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t) 
 }
 
 void ConvertUnixTimes(const Db& db, Stream& stream) {
-  // Within this bound, the distance from now cannot overflow.
+  // Times are clamped to this bound, so that subtracting them from the current time cannot overflow.
   static constexpr int64_t kTimeMaxMs = int64_t{1} << 62;
   stream.ConvertTimes([&](int64_t unix_ms) {
     return db.access().FromUnixMs(std::clamp(unix_ms, -kTimeMaxMs, kTimeMaxMs));
@@ -182,8 +181,7 @@ void Store(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms
   if (at_ms != kNoExpiry && !db.FindNoTouch(key)->has_expiry()) db.SetExpiry(key, at_ms);
 }
 
-// Records the key's usage for eviction. An idle time that reaches back beyond the start of the
-// clock is clamped.
+// Sets the key's last access time and LFU frequency from `use`. The access time is clamped to stay above 0.
 void NoteUse(Db& db, std::string_view key, const KeyUsage& use) {
   if (use.idle_s < 0 && use.frequency < 0) return;
   const int64_t now_s = std::max<int64_t>(db.access().now_ms / 1000, db.access().access_s);
@@ -283,7 +281,7 @@ std::function<std::string()> HoldForDump(const Db& db, const Object& object) {
 
 HeldPieces HoldForDumpInPieces(const Db& db, const Object& object) {
   const keyspace::Type type = object.type();
-  // Each piece is sent with the key's name, so a piece is at least as large as that name to bound the overhead.
+  // Each piece is sent with the key's name. Let pieces be at least as large as the name, to bound that overhead.
   const size_t bytes_max = std::max<size_t>(256 << 10, object.key().size());
   if (type == keyspace::Type::kString && !keyspace::StringCursor::Can(object)) {
     return [value = rdb::EncodeValue(object, db.access()),
@@ -382,7 +380,8 @@ int64_t ExpireTime(Context& ctx, int64_t ttl, bool absolute) {
   return overflow ? std::numeric_limits<int64_t>::max() : at_ms;
 }
 
-// Returns false after replying with an error. An uncompressed payload always fits the budget.
+// Decodes a RESTORE payload and charges its cost. Returns false after replying with an error if the payload is
+// malformed or expands beyond the budget. An uncompressed payload always fits.
 bool DecodeWithinBudget(Context& ctx, std::string_view body, rdb::DecodedValue* value) {
   const int64_t allowance = static_cast<int64_t>(body.size()) * rdb::kUnpackGrowthMax;
   const int64_t bytes_max = BudgetWith(ctx, {.growth = allowance}).growth_left();
@@ -395,7 +394,7 @@ bool DecodeWithinBudget(Context& ctx, std::string_view body, rdb::DecodedValue* 
   const int64_t bytes = bytes_max - bytes_left;
   if (ctx.script == nullptr) {
     Spend(ctx.budget, {.growth = std::max<int64_t>(bytes - allowance, 0)});
-  } else {  // A script can repeat one payload, so it pays in full.
+  } else {  // A script can restore one payload many times, so it gets no allowance.
     const auto elements =
         static_cast<int64_t>(value->elements.size() + value->fields.size() + value->scores.size());
     Spend(ctx.budget, {.work = elements * kElementWork + static_cast<int64_t>(body.size()) + bytes,
@@ -460,7 +459,7 @@ constexpr CommandSpec kDumpCommands[] = {
 
 void effects::Restore(const AppliedCommand& done, EffectWriter& out) {
   const Object* const object = done.object();
-  // Send the resulting value instead of a payload with a newer RDB version, which the replica may not understand.
+  // If the payload has a newer RDB version, a replica may not understand it, so send the key's value re-encoded.
   if (object == nullptr || rdb::PayloadVersion(done.args()[3]) > rdb::kVersion) {
     return State(done, out);
   }

@@ -49,10 +49,10 @@ void Pexpiretime(Context& ctx) { ReplyTime(ctx, {.seconds = false, .relative = f
 
 void Persist(Context& ctx) { ctx.reply.Integer(ctx.db.ClearExpiry(ctx.args[1])); }
 
-// Deletes the keys that a read or the leader's expiry cycle found expired. A key stays if it was
-// set again meanwhile, or if it has not expired by the time of this entry. A key whose slot is
-// being handed over also stays, so that only the receiving shard raises its event. Without keys,
-// the command only brings a new time into the log, after the leader's wall clock was set.
+// Implements kExpireCommand: deletes the keys that a read or the leader's expiry cycle found expired. A key stays if it
+// was set again meanwhile, or if it has not expired by the time of this entry. A key whose slot is being handed over
+// also stays, so that only the receiving shard raises its event. Without keys, the command only advances the replicated
+// clock, which is needed after the leader's wall clock was set.
 void RemoveExpired(Context& ctx) {
   int64_t gone = 0;
   for (const std::string_view key : ctx.args.subspan(1)) {
@@ -86,7 +86,8 @@ void DeleteUnchanged(Context& ctx, std::string_view since, Args keys) {
 
 void Evict(Context& ctx) { DeleteUnchanged(ctx, ctx.args[1], ctx.args.subspan(2)); }
 
-// The slot may have begun to leave this shard since MIGRATE was admitted.
+// Implements _migrated: deletes a key that MIGRATE has sent, unless it has changed since the log index args[2]. Fails
+// if the key's slot has begun to move to another shard in the meantime.
 void RemoveMigrated(Context& ctx) {
   if (!ctx.keyspace.slots().serves(KeySlot(ctx.args[1]))) return ctx.reply.Error(kSlotMovingError);
   DeleteUnchanged(ctx, ctx.args[2], ctx.args.subspan(1, 1));

@@ -93,7 +93,7 @@ bool KeyPattern::Matches(std::string_view text) const {
       return true;
     case Kind::kNothing:
     case Kind::kLiteral:
-      // Charged here, because the reply does not show how many texts a scan has passed over.
+      // Charge for each comparison, because a scan can pass over many keys without its reply growing.
       Spend(budget_, {.work = kElementWork / 10 + CopyWork(std::min(text.size(), glob_.size()))});
       return kind_ == Kind::kLiteral && text == glob_;
     case Kind::kGlob:

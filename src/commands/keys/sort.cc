@@ -38,8 +38,8 @@ using protocol::ReplyWriter;
 
 // --- the budget ---
 
-// Meters the patterns of one call. Their number, their lengths and the values that they find all
-// multiply with the number of elements. A few short lookups for each element are free.
+// Limits the cost of the BY and GET lookups of one SORT. Each pattern is looked up for each element, so the cost can
+// far exceed the size of the sorted key. A few short lookups per element are free.
 class PatternMeter {
  public:
   PatternMeter(const Budget& budget, size_t elements) : budget_(budget) {
@@ -114,11 +114,12 @@ class Pattern {
 
 struct SortArgs {
   std::string error;
-  std::string_view unnamed_keys_option;  // The first option that ACL must allow to read any key.
+  // "BY" or "GET": the first option for which ACL demands read access to all keys. Empty if there is none.
+  std::string_view unnamed_keys_option;
   bool descending = false;
   bool alphabetic = false;
   std::optional<Pattern> by;
-  bool unsorted = false;  // Some BY pattern has no star.
+  bool unsorted = false;  // A BY pattern has no star, which turns sorting off.
   std::vector<Pattern> gets;
   int64_t offset = 0;
   int64_t count = -1;
@@ -128,7 +129,7 @@ struct SortArgs {
     return (by && by->names_keys()) ||
            std::any_of(gets.begin(), gets.end(), [](const Pattern& p) { return p.names_keys(); });
   }
-  // Only a sort that touches no other key can be deferred, because deferred work holds no locks and runs on one node.
+  // Returns true if the sort may run after the locks are released: it reads no other key and stores nothing.
   bool may_defer() const { return target == 0 && gets.empty() && !reads_unnamed(); }
 };
 
@@ -194,7 +195,8 @@ bool HasElements(const Object& object) {
 struct Item {
   std::string element;
   double number = 0;
-  std::optional<std::string> text = {};  // From another key. Items without one come first.
+  // The value that BY found, for ALPHA. Items without one sort first.
+  std::optional<std::string> text = {};
 };
 
 // Breaks ties by the element's bytes, so that all nodes get the same order.
@@ -229,7 +231,7 @@ class Sorter {
   // Returns the range of elements that the caller must pass to Add.
   const ElementRange& source() const { return source_; }
 
-  // `db` and `meter` are needed only if BY reads the weights from other keys.
+  // Adds an element and computes its sort key. `db` and `meter` may be null unless BY reads other keys.
   void Add(std::string_view element, const Db* db, PatternMeter* meter) {
     Item& item = items_.emplace_back(Item{.element = std::string(element)});
     if (!sorts_) return;
@@ -423,7 +425,8 @@ uint64_t GrowthOfSort(Args args, const Db* db) {
   const Object* const object = db->FindNoTouch(args[1]);
   if (object == nullptr || !HasElements(*object)) return bytes;
   const ElementCursor elements = WalkElements(*object);
-  PatternMeter meter(Budget(db->keyspace()), elements.size);  // The handler refuses more.
+  // Stops the estimate at the limit at which the handler would refuse the call.
+  PatternMeter meter(Budget(db->keyspace()), elements.size);
   const auto add = [&](std::string_view value) { bytes += value.size() + kMemberBytesMax; };
   elements.for_each([&](const Element& element) {
     if (sort.gets.empty()) add(element.text);

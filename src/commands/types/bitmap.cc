@@ -117,7 +117,7 @@ struct BitRange {
   size_t byte_count() const { return (end + 7) / 8 - begin / 8; }
 };
 
-// Both positions are inclusive. Negative ones count from the end.
+// Converts the inclusive positions `start` and `end` to a range of bits. Negative positions count from the end.
 BitRange RangeOf(int64_t start, int64_t end, size_t string_bytes, bool in_bits) {
   const auto length = static_cast<int64_t>(in_bits ? string_bytes * 8 : string_bytes);
   if (start < 0) start = std::max<int64_t>(start + length, 0);
@@ -224,7 +224,7 @@ void Bitpos(Context& ctx) {
   if (object == nullptr) return ctx.reply.Integer(bit == 0 ? 0 : -1);
   const BitRange range = RangeOf(start, end, StringLength(*object), in_bits);
   if (range.empty()) return ctx.reply.Integer(-1);
-  // Without an end, the string counts as padded with clear bits.
+  // Without an `end` argument, the string counts as padded with zeros, so a search for 0 finds the bit after it.
   const int64_t otherwise = bit == 0 && ctx.args.size() <= 4 ? static_cast<int64_t>(range.end) : -1;
   ReplyFrom(ctx, *object, range, [range, bit, otherwise, budget = ctx.budget](NextPart next) {
     const int64_t found = FindIn(next, range, bit != 0);
@@ -280,8 +280,8 @@ void CombineWords(char* to, std::string_view from, CombineBits combine) {
   }
 }
 
-// Combines one block. `to` has `size` bytes and `from` at most as many. For the operations that
-// single out the first source, `from` is that source and `to` the union of the others.
+// Combines one block of `from` into `to`. `to` has `size` bytes and `from` at most as many. For DIFF, DIFF1 and ANDOR,
+// `from` is the first source and `to` is the union of the others.
 void CombineInto(char* to, size_t size, std::string_view from, BitOperation operation) {
   switch (operation) {
     case BitOperation::kAnd:
@@ -296,7 +296,7 @@ void CombineInto(char* to, size_t size, std::string_view from, BitOperation oper
     case BitOperation::kOne:
       CombineWords(to, from, [](uint64_t a, uint64_t b) { return a ^ b; });
       break;
-    case BitOperation::kNot:  // Has one source, of which `to` is a copy.
+    case BitOperation::kNot:  // NOT has one source, so the old bytes of `to` are ignored.
       CombineWords(to, from, [](uint64_t, uint64_t b) { return ~b; });
       break;
     case BitOperation::kDiff:
@@ -317,7 +317,7 @@ void NoteRepeatedBits(char* repeated, const char* parity, std::string_view from)
   }
 }
 
-// Works block by block, so that the result stays in the cache while all sources are combined.
+// Writes the result of BITOP to `to`. Works block by block, so that a block stays in the cache for all sources.
 void CombineBits(char* to, size_t size, std::span<std::string_view> sources,
                  BitOperation operation) {
   constexpr size_t kBlockBytes = 16 << 10;
@@ -375,7 +375,7 @@ void Bitop(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(size));
 }
 
-// Sends replicas the result of ONE, DIFF, DIFF1 and ANDOR, because Redis 7.0 lacks these operations.
+// For ONE, DIFF, DIFF1 and ANDOR, sends replicas the resulting string, because Redis 7.0 lacks these operations.
 void EffectOfBitop(const AppliedCommand& done, EffectWriter& out) {
   const bool is_new = FindKeyword(done.args()[1], kBitOperations) > BitOperation::kNot;
   is_new ? effects::Strings(done, out) : effects::AsSent(done, out);
@@ -467,7 +467,7 @@ BitfieldCall ParseBitfield(ArgParser& parser, int64_t bytes_max = keyspace::kStr
                                                 {"incrby", Action::kIncrement}};
   BitfieldCall call;
   Overflow overflow = Overflow::kWrap;
-  while (!parser.done()) {  // ACL needs reads_only even after an error.
+  while (!parser.done()) {  // Go on after an error, because ACL needs `reads_only` even then.
     if (parser.Eat("overflow", 1)) {
       overflow = parser.Choose(kOverflows, "ERR Invalid OVERFLOW type specified");
     } else if (parser.Eat("get", 2)) {
@@ -506,7 +506,7 @@ int64_t ReadBits(std::string_view bytes, const Field& field) {
                         : static_cast<int64_t>(raw >> (64 - field.bits));
 }
 
-// `bytes` points to the field's first byte.
+// Stores the low bits of `value` in the field. `bytes` points to the field's first byte.
 void Write(char* bytes, const Field& field, int64_t value) {
   const unsigned __int128 ones = (static_cast<unsigned __int128>(1) << field.bits) - 1;
   const unsigned __int128 mask = ones << TrailingBits(field);

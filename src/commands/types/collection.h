@@ -30,7 +30,7 @@ struct RankRange {
   size_t size() const { return end - begin; }
 };
 
-// Both ranks are inclusive. Negative ones count from the end of `size` elements.
+// Converts the inclusive ranks `first` and `last` to a range within `size` elements. Negative ranks count from the end.
 inline RankRange RanksBetween(int64_t first, int64_t last, size_t size) {
   const auto count = static_cast<int64_t>(size);
   first = std::max<int64_t>(first < 0 ? first + count : first, 0);
@@ -60,18 +60,18 @@ struct PopRequest {
 };
 PopRequest ParsePopRequest(ArgParser& parser, const PopEnds& ends);
 
-// Returns true if `object` is null, for writes that pop from the first key that exists. Removes an
-// expired key, because the clients that wait for it may be the only ones that ever look at it.
+// Returns true if `object`, the value of `key`, is null. For pops such as BLPOP, it then also deletes the key if that
+// has expired, because no other command may ever look at the key.
 inline bool IsMissing(Context& ctx, std::string_view key, const keyspace::Object* object) {
   if (object == nullptr) ctx.db.DeleteExpired(key);
   return object == nullptr;
 }
 
-// Functions for Blocking, for calls of the form "key... timeout". A key of another type counts as
-// ready, because the reply is an error.
+// Blocking::ready and Blocking::timeout_ms for calls of the form "key... timeout". A key of the wrong type counts as
+// ready, because the call then fails at once.
 bool ReadyOfKeys(Args args, const keyspace::Db& db);
 std::optional<int64_t> TimeoutOfKeys(Args args);
-// Functions for Blocking, for calls in which a PopRequest follows the timeout.
+// Blocking::ready and Blocking::timeout_ms for BLMPOP and BZMPOP, in which a PopRequest follows the timeout.
 bool ReadyOfRequest(Args args, const keyspace::Db& db, const PopEnds& ends);
 std::optional<int64_t> TimeoutOfRequest(Args args);
 
@@ -85,8 +85,8 @@ struct RandomPicks {
 // `option` is "withvalues" or "withscores".
 RandomPicks ParseRandomPicks(ArgParser& parser, std::string_view option);
 
-// If a call wants fewer than size / kFewOf distinct elements, they are drawn one by one. More are selected in
-// a pass over all elements.
+// Random picks of fewer than size / kFewOf distinct elements are drawn one by one. Larger samples are selected in
+// one pass over all elements.
 inline constexpr size_t kFewOf = 8;
 
 // Returns true if the picks take long or make a large reply, and so should be deferred.
@@ -108,8 +108,8 @@ void PickPositions(Random& random, size_t size, size_t count, Visit visit) {
   }
 }
 
-// Replies with random fields. Values follow their fields in a flat array in RESP2, and form pairs
-// with them in RESP3. Hash has size(), At(i) and ForEach(visit), as LiveFields and HashImage do.
+// Replies with random fields of a hash. With values, the reply is a flat array in RESP2 and an array of pairs in RESP3.
+// `Hash` must have size(), At(i) and ForEach(visit), as LiveFields and HashImage do.
 template <typename Hash>
 class FieldPicker {
  public:
@@ -182,8 +182,8 @@ inline Cost CostOfLookups(std::string_view member, size_t sets) {
   return {.work = static_cast<int64_t>(sets) * (kElementWork / 4 + CopyWork(member.size()))};
 }
 
-// For a difference: returns true if one table of the members of all other sets is faster than
-// looking up each member of the first set in each of them.
+// Chooses how to compute a set difference. Returns true if collecting the members of all other sets in one hash table
+// is faster than looking up each member of the first set in each of them.
 inline bool TableIsFaster(size_t first_size, size_t others_size, size_t others) {
   return others_size < first_size * others;
 }

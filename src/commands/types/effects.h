@@ -43,7 +43,7 @@ class EffectList {
   int last_db_ = 0;
 };
 
-// Adds the effects of the command that `db.access().cause` names. The command has just been
+// Appends to `list` the commands that Redis replicas get for the write in `db.access().cause`. That write has just been
 // applied, and its stripes are still held.
 void AddEffects(const keyspace::Db& db, std::span<const ChangedKey> changes, EffectList* list);
 
@@ -103,7 +103,7 @@ inline bool WantsEffects(const Context& ctx) {
   return cause != nullptr && cause->effects != nullptr;
 }
 
-// Notes a command for the replicas.
+// Records a command that Redis replicas get in place of the running write.
 template <typename... Words>
 void NoteEffect(const Context& ctx, const Words&... words) {
   if (WantsEffects(ctx)) [[unlikely]]

@@ -73,7 +73,8 @@ class Cell {
   Cell Neighbour(int east, int north) const;
   Edges edges() const;
   Scores scores() const;
-  uint64_t bits() const;  // 2 * depth bits, or more at the map's eastern and northern edges.
+  // Returns the geohash: 2 * depth bits, or more for a place on the map's eastern or northern edge.
+  uint64_t bits() const;
 
  private:
   int depth_;
@@ -118,7 +119,8 @@ double Middle(uint64_t n, double max) {
   return std::clamp(middle, -max, max);
 }
 
-// Converts a score to geohash bits. ZADD may have stored any score; one out of range converts as in Redis on x86-64.
+// Converts a score to geohash bits. ZADD can store any score in the set, so scores outside the 64-bit range are
+// converted as Redis does on x86-64.
 uint64_t BitsOf(double score) {
   constexpr double kSignBit = 0x1p63;
   if (score >= -kSignBit && score < kSignBit) {
@@ -128,10 +130,10 @@ uint64_t BitsOf(double score) {
   return uint64_t{1} << 63;
 }
 
-// The place must be on the map.
+// Returns the sorted set score that stores `place`, which must be on the map (IsOnMap).
 double ScoreOf(const Place& place) { return Cell(place, kDepthMax).scores().begin; }
 
-// Returns the center of the smallest cell. Accepts any score.
+// Returns the center of the smallest cell that `score` encodes. Accepts any score.
 Place PlaceOf(double score) {
   const uint64_t bits = BitsOf(score);
   return {Middle(Gather(bits >> 1), kLongitudeMax), Middle(Gather(bits), kLatitudeMax)};
@@ -148,7 +150,7 @@ std::string GeohashText(const Place& place) {
   for (int i = 1; i <= kWholeLetters; ++i) {
     text += kLetters[(bits >> (2 * kDepthMax - i * kLetterBits)) & 31];
   }
-  return text + '0';  // Redis omits the two bits of the last letter.
+  return text + '0';  // As in Redis, the eleventh letter is always '0'.
 }
 
 Cell::Cell(const Place& place, int depth, double latitude_max)
@@ -180,8 +182,8 @@ Cell::Scores Cell::scores() const {
 
 // --- distances and areas ---
 
-// Chooses the trigonometric functions. A write must not depend on the last bit of the C library's
-// results. Reads use the C library, which is faster and gives the same results as Redis.
+// Selects an implementation of the trigonometric functions. Writes use kPortable, because the last bit of the C
+// library's results can differ between nodes. Reads use kLibrary, which is faster and gives the same results as Redis.
 enum class Trigonometry : uint8_t { kLibrary, kPortable };
 
 // Measures distances in metres from one place, on a sphere.
@@ -204,7 +206,7 @@ class GeoArea {
   static GeoArea Box(const Place& center, double width_m, double height_m,
                      Trigonometry trigonometry);
 
-  // The sides are straight in longitude and latitude. The center is the mean of the vertices on the
+  // The polygon's sides are straight lines in longitude and latitude. Its center is the mean of the vertices on the
   // sphere. There must be at least one vertex.
   static GeoArea Polygon(std::vector<Place> vertices, Trigonometry trigonometry);
 
@@ -250,7 +252,7 @@ double Asin(Trigonometry how, double x) {
   return how == Trigonometry::kLibrary ? std::asin(x) : PortableAsin(x);
 }
 
-// The portable form takes the arcsine of the angle to the nearer axis, since that is precise only for small angles.
+// The portable version measures the angle from the nearer axis, because the arcsine is precise only for small angles.
 double Atan2(Trigonometry how, double y, double x) {
   if (how == Trigonometry::kLibrary) return std::atan2(y, x);
   const double length = std::sqrt(x * x + y * y);
@@ -357,8 +359,8 @@ std::optional<double> GeoArea::DistanceTo(const Place& place) const {
     return Encloses(vertices_, place) ? std::optional(exact_.To(place)) : std::nullopt;
   }
   if (trigonometry_ == Trigonometry::kLibrary) return DistanceTo(place, quick_, trigonometry_, 1);
-  // Rule out distant places with the faster C library first. The slack covers its error: near the antipode, one bit of
-  // a sine causes a relative error of 1e-8 in the distance.
+  // Rule out distant places with the faster C library first. kSlack covers that library's error: near the antipode, one
+  // wrong bit in a sine causes a relative error of 1e-8 in the distance.
   constexpr double kSlack = 1 + 1e-6;
   if (!DistanceTo(place, quick_, Trigonometry::kLibrary, kSlack)) return std::nullopt;
   return DistanceTo(place, exact_, trigonometry_, 1);
@@ -424,7 +426,7 @@ std::vector<Cell::Scores> GeoArea::Scores() const {
                          middle.Neighbour(-1, 0).edges().west <= area.west;
     if (!covered) middle = Cell(center_, --depth);
   }
-  // A polygon can be far wider in degrees than its distances suggest.
+  // A polygon can be far wider in degrees than its radius suggests, so enlarge the cells until they cover it.
   while (!vertices_.empty() && depth > 1 && !NeighboursSpan(middle.edges(), area)) {
     middle = Cell(center_, --depth);
   }
@@ -443,7 +445,7 @@ std::vector<Cell::Scores> GeoArea::Scores() const {
   return scores;
 }
 
-// Picks kPortable for calls that run on every node, which have no session: writes, and the reads of a writing script.
+// Returns kPortable for calls that run on every node: writes, and the reads of a writing script. These have no session.
 Trigonometry TrigonometryFor(const Context& ctx) {
   return ctx.session == nullptr ? Trigonometry::kPortable : Trigonometry::kLibrary;
 }
@@ -635,7 +637,7 @@ bool SearchCells(const ZsetReader& set, const GeoArea& area, size_t steps_max, F
   return true;
 }
 
-// Refuses a search that would compare too many members with too many sides of a polygon.
+// Returns false after replying with an error if testing the candidates against a polygon would exceed the budget.
 bool AffordsSearch(Context& ctx, const ZsetReader& set, const GeoArea& area) {
   if (area.extra_work() <= kElementWork) return true;
   size_t members = 0;
@@ -660,7 +662,7 @@ void ReplyFound(ReplyWriter& reply, const std::vector<GeoMatch>& found, const Wa
   }
 }
 
-// Defers the search until the locks are released. Holds the members of the cells as they are now.
+// Defers the search until the locks are released. It then runs on a snapshot of the cells that cover the area.
 void DeferSearch(Context& ctx, const ZsetReader& set, const GeoArea& area, const Wanted& wanted) {
   if (!ctx.deferred->Accepts()) return;
   const auto held = std::make_shared<std::vector<ScoredRange>>();

@@ -138,7 +138,7 @@ void Hincrbyfloat(Context& ctx) {
   ctx.reply.Bulk(text);
 }
 
-// Replicas get the result, because their floating-point arithmetic may differ.
+// Sends replicas the resulting value instead of HINCRBYFLOAT, because their floating-point arithmetic may differ.
 void EffectOfHincrbyfloat(const AppliedCommand& done, EffectWriter& out) {
   const std::string_view field = done.args()[2];
   const LiveHash hash(done.db, *done.object());
@@ -178,7 +178,7 @@ void Hmget(Context& ctx) {
   }
 }
 
-// As in Valkey and Redis, expired fields count until they are removed.
+// As in Valkey and Redis, HLEN counts expired fields until they are removed.
 void Hlen(Context& ctx) {
   const Object* object = nullptr;
   if (!FindHash(ctx, &object)) return;
@@ -198,7 +198,7 @@ void Hexists(Context& ctx) {
   ctx.reply.Integer(object && LiveHash(ctx.db, *object).Get(ctx.args[2]));
 }
 
-// A transaction or script pays for the expired fields that a read passes over.
+// Charges a transaction's or script's budget for up to `count_max` expired fields, which a read has to skip.
 void PayForExpired(Context& ctx, const Object& object, size_t count_max = SIZE_MAX) {
   if (ctx.budget == nullptr) return;
   const size_t expired = LiveHash(ctx.db, object).CountExpired(count_max);
@@ -326,7 +326,7 @@ using OptionParser = FunctionRef<std::string(Args options)>;
 
 // The options of HSETEX or HGETEX.
 struct FieldOptions {
-  // Adds options to those of earlier calls. Returns the text of an error, or an empty string.
+  // Parses `options`, and keeps those of earlier calls. Returns the text of an error, or an empty string.
   [[nodiscard]] std::string Parse(Args options);
 
   bool of_hsetex = false;
@@ -347,8 +347,8 @@ std::string FieldOptions::Parse(Args options) {
   return parser.error();
 }
 
-// Parses a call whose options start at args[begin]. As in Redis 8, they may also follow the fields.
-// Each field takes `width` arguments, all of which go into *fields.
+// Parses options from args[begin] on, followed by "FIELDS numfields field...". As in Redis 8, options may also follow
+// the fields. Each field takes `width` arguments, all of which go into *fields.
 bool FieldsWithOptions(Context& ctx, size_t begin, size_t width, OptionParser parse, Args* fields) {
   ArgParser parser(ctx.args, begin);
   size_t options = 0;
@@ -359,7 +359,7 @@ bool FieldsWithOptions(Context& ctx, size_t begin, size_t width, OptionParser pa
   parser.Require(count > 0 && std::cmp_less_equal(count, parser.rest().size() / width),
                  kWrongFieldCount);
   *fields = parser.Take(static_cast<size_t>(count) * width);
-  // Valkey treats everything that follows as surplus fields.
+  // Report a bad option after the fields as a wrong numfields, because Valkey takes it for a surplus field.
   parser.Require(parse(parser.rest()).empty(), kWrongFieldCount);
   return parser.Check(ctx);
 }
@@ -570,7 +570,7 @@ bool MeetsFieldCondition(const Context& ctx, const Object* object, Args pairs,
   return true;
 }
 
-// Sets fields whose time has already passed, which raises the events of setting and of expiry.
+// Handles HSETEX with an expiry in the past: sets the fields and deletes them at once, which raises both events.
 void SetExpiredFields(Context& ctx, Args pairs) {
   std::vector<std::string_view> fields;
   for (size_t i = 0; i < pairs.size(); i += 2) fields.push_back(pairs[i]);
@@ -585,7 +585,7 @@ void SetExpiredFields(Context& ctx, Args pairs) {
 void SetFieldsWithTime(Context& ctx, Args pairs, int64_t at_ms) {
   HashWriter hash(ctx.db, ctx.args[1]);
   for (size_t i = 0; i < pairs.size(); i += 2) hash.Set(pairs[i], pairs[i + 1], at_ms);
-  // Replicate as HSET while no field has an expiry, so that replicas without HSETEX keep working.
+  // Send replicas a plain HSET unless an expiry is involved, so that those without HSETEX keep working.
   if (at_ms == kNoExpiry || !ctx.db.FindNoTouch(ctx.args[1])->has_expiring_fields()) {
     NoteFields(ctx, "hset", {}, 0, pairs);
   } else if (at_ms == keyspace::kKeepExpiry) {
@@ -617,7 +617,8 @@ void Hsetex(Context& ctx) {
   ctx.reply.Integer(1);
 }
 
-// Proposed by the leader's expiry cycle. Checks each key again, since it may have changed or its slot may be moving.
+// Implements kExpireFieldsCommand, which the leader's expiry cycle proposes. Checks each key again, because it may have
+// changed, or its slot may have begun to move, since the proposal.
 void RemoveExpiredFields(Context& ctx) {
   size_t left = kExpiredFieldsMax;
   for (const std::string_view key : ctx.args.subspan(1)) {

@@ -35,7 +35,7 @@ struct HllRegister {
 // Returns the register that an element affects, and the value that the element raises it to.
 HllRegister HllRegisterOf(std::string_view element);
 
-// Checks only the header. The registers may still be malformed.
+// Returns true if `value` has a valid HyperLogLog header. The registers may still be malformed.
 bool IsHll(std::string_view value);
 bool IsDenseHll(std::string_view value);
 // Returns the estimate, from the cache if that is current. Returns nullopt if the value is
@@ -48,15 +48,16 @@ int64_t CountHll(const HllRegisters& registers);
 // Returns the runs of a sparse value as text, for PFDEBUG.
 std::string DescribeHllRuns(std::string_view value);
 
-// Raises a register of a dense value of kHllDenseBytes. Returns false if it was high enough
-// already.
+// Raises a register in place, in a dense value of kHllDenseBytes. Returns false if the register
+// was already high enough.
 bool RaiseDenseHll(char* value, HllRegister wanted);
 bool WouldRaiseDenseHll(std::string_view value, HllRegister wanted);
-// Accepts both encodings. Also returns true if the value is malformed or would become dense.
+// Returns true if setting `wanted` would change the value, in either encoding. Also returns true if the value is
+// malformed or would become dense.
 bool WouldRaiseHll(std::string_view value, HllRegister wanted);
 
-// Changes a copy of a value, which is at most kHllBytesMax long. The resulting bytes of a sparse value depend on the
-// order of the changes, as in Redis.
+// Edits a private copy of a HyperLogLog, which must be at most kHllBytesMax long. As in Redis, the bytes of a sparse
+// result depend on the order of the changes.
 class HllWriter {
  public:
   enum class Result : uint8_t { kKept, kRaised, kMalformed };

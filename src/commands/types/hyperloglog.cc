@@ -36,7 +36,8 @@ bool FindHll(Context& ctx, std::string_view key, const Object** object, std::str
   if (!FindOfType(ctx, key, Type::kString, object)) return false;
   *value = {};
   if (*object == nullptr) return true;
-  StringScratch scratch;  // Only integers use it, and those are refused below.
+  // *value outlives `scratch`, but points into it only for an integer, which IsHll rejects.
+  StringScratch scratch;
   *value = StringBytes(**object, scratch);
   if (IsHll(*value) && value->size() <= kHllBytesMax) return true;
   ctx.reply.Error(IsHll(*value) ? kMalformed
@@ -261,7 +262,7 @@ void Pfselftest(Context& ctx) {
   ctx.reply.Ok();
 }
 
-// A sparse value may become dense.
+// Assumes the size of the dense encoding, because any PFADD or PFMERGE may convert a sparse value.
 uint64_t GrowthOfPfadd(Args args, const keyspace::Db* db) {
   return GrowthOfStringTo(kHllDenseBytes, args, db);
 }

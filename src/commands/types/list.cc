@@ -35,7 +35,7 @@ struct MoveEnds {
   bool to_last = false;
 };
 
-// Calls write(list, reply). If `much` says that this is slow, defers the call with a snapshot of the list.
+// Calls write(list, reply). If `much` is set, meaning that the call is slow, defers it with a snapshot of the list.
 template <typename Write>
 void ReplyFromList(Context& ctx, const keyspace::ListReader& list, bool much, size_t bytes,
                    Write write) {
@@ -156,7 +156,7 @@ void Ltrim(Context& ctx) {
   ctx.reply.Ok();
 }
 
-// Charges the search of LREM for up to `limit` equal elements. Returns false if there is none.
+// Charges the budget for LREM's search for up to `limit` matching elements. Returns false if no element matches.
 bool SpendOnRemoval(Context& ctx, const ListReader& list, size_t limit, bool from_end) {
   size_t found = 0;
   size_t compared = list.size();
@@ -205,7 +205,8 @@ void MoveElement(Context& ctx, std::string_view from, std::string_view to, MoveE
     ListWriter list(ctx.db, to);
     list.Insert(ends.to_last ? list.size() : 0, element);
   }
-  // Inserting first means that a rotated list never becomes empty, so it keeps its time to live.
+  // If source and target are one list, a push to the head has shifted the element by one. The push comes first so that
+  // such a list never becomes empty, which would drop its time to live.
   if (from == to && !ends.to_last) ++position;
   ReportEvents(ctx, {'l', PopName(ends.from_last)});
   ListWriter(ctx.db, from).Erase(position, position + 1);
@@ -228,7 +229,7 @@ void PopFromFirst(Context& ctx, const PopRequest& request) {
   ctx.reply.NullArray();
 }
 
-// The Growth of a command that moves an element from the list at args[1].
+// CommandSpec::growth for commands that move an element from either end of the list at args[1].
 uint64_t GrowthOfMove(Args args, const keyspace::Db* db) {
   if (db == nullptr) return kUnknownGrowth;
   const Object* const object = db->FindNoTouch(args[1]);

@@ -43,7 +43,8 @@ void Sadd(Context& ctx) {
   ctx.reply.Integer(added);
 }
 
-// NoOp::answer for SADD (kThere is true: all members exist already) and SREM (kThere is false: none exists).
+// NoOp::answer for SADD (kThere is true) and SREM (kThere is false). SADD changes nothing if the set has all of the
+// members, and SREM if it has none.
 template <bool kThere>
 bool ChangesNothing(Context& ctx) {
   const Object* const object = ctx.db.Find(ctx.args[1]);
@@ -182,7 +183,7 @@ void Smembers(Context& ctx) {
   set.ForEach([&](std::string_view member) { ctx.reply.Bulk(member); });
 }
 
-// A copy of a small set of integers for deferred picks, of which a client may ask for millions.
+// A copy of a small set of integers. SRANDMEMBER defers its picks from it, because a client may ask for millions.
 struct CopiedMembers {
   std::vector<std::string> members;
 
@@ -329,7 +330,8 @@ void VisitResult(SetOperation operation, std::vector<const Object*> sets, Visit 
   switch (operation) {
     case SetOperation::kIntersection: {
       if (std::find(sets.begin(), sets.end(), nullptr) != sets.end()) return;
-      // A stable sort, because the first set decides the order of the stored members.
+      // Sort stably, because the set that comes first decides the order of the stored members,
+      // on which nodes must agree.
       std::stable_sort(sets.begin(), sets.end(), [](const Object* a, const Object* b) {
         return SetReader(*a).size() < SetReader(*b).size();
       });

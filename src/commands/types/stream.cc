@@ -54,7 +54,7 @@ constexpr Keyword<ReferencePolicy> kReferencePolicies[] = {{"keepref", Reference
                                                            {"delref", ReferencePolicy::kDelete},
                                                            {"acked", ReferencePolicy::kAcked}};
 
-// The planned changes of one command, which decides everything before it changes the stream.
+// The entries that one command removes or acknowledges. The command fills this in before it changes the stream.
 struct StreamRemoval {
   // The ids to acknowledge, by group name.
   std::map<std::string, std::vector<keyspace::StreamId>> acknowledged;
@@ -127,7 +127,7 @@ StreamRemoval PlanTrim(Context& ctx, const Stream& stream, const StreamTrim& tri
       removal.acknowledged[group.name].push_back(id);
     });
   }
-  // Leading entries are trimmed, which leaves no gap. Entries after one that stays must be deleted.
+  // Trim the ids that form a prefix of the stream. The others follow an entry that stays, so delete them one by one.
   uint64_t visited = 0;
   stream.ForEach({.limit = ids.size()}, [&](const keyspace::StreamEntry& entry) {
     if (removal.trimmed == visited++ && entry.id == ids[removal.trimmed]) ++removal.trimmed;
@@ -136,7 +136,7 @@ StreamRemoval PlanTrim(Context& ctx, const Stream& stream, const StreamTrim& tri
   return removal;
 }
 
-// Changes the stream at args[1], and notes the effects for Redis replicas (effects.h).
+// Carries out `removal` on the stream at args[1], and notes the effects for Redis replicas (effects.h).
 void ApplyRemoval(Context& ctx, const StreamRemoval& removal, StreamWriter& stream) {
   const std::string_view key = ctx.args[1];
   for (const auto& [name, ids] : removal.acknowledged) {
@@ -184,7 +184,7 @@ std::optional<StreamId> FindMessage(const Context& ctx, const Stream& stream,
   return stream.producers()->Find(producer, message, ShownUnixMs(ctx, ctx.now_ms()));
 }
 
-// Removes some expired IDMP records: more than one write can add, so that they cannot pile up.
+// Removes a few expired IDMP records. Each write removes more than it can add, so expired records cannot pile up.
 void RemoveExpiredRecords(const Context& ctx, Stream& stream) {
   constexpr size_t kRecordsPerWrite = 16;
   if (stream.producers() == nullptr || stream.producers()->record_count() == 0) return;
@@ -243,7 +243,7 @@ void Xcfgset(Context& ctx) {
   ctx.reply.Ok();
 }
 
-// Redis writes this command into a rewritten AOF for each record.
+// Restores one IDMP record. When Redis rewrites its AOF, it emits one XIDMPRECORD for each record.
 void Xidmprecord(Context& ctx) {
   ArgParser parser(ctx.args, 2);
   const std::string_view producer = parser.Next();
@@ -351,7 +351,7 @@ AddArgs ParseXadd(ArgParser& parser) {
       break;
     }
   }
-  // An explicit "ms-seq" id is allowed with IDMP, because Redis replicates a new message in that form.
+  // IDMP forbids only "ms-*". A full "ms-seq" id is allowed, because Redis replicates such an XADD in that form.
   parser.Require(options.producer.empty() || !options.any_seq,
                  "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs");
   CheckLimit(parser, options);
@@ -367,7 +367,7 @@ AddArgs ParseXtrim(ArgParser& parser) {
   return options;
 }
 
-// Returns the trim with its limit, which for an approximate trim defaults to 100 leaves.
+// Returns the trim that the options ask for. Without LIMIT, an approximate trim removes at most 100 leaves of entries.
 StreamTrim TrimOf(const Context& ctx, const AddArgs& options) {
   constexpr int64_t kLeavesMax = 100;
   constexpr int64_t kEntriesOfUnlimitedLeaves = 10'000;
@@ -385,8 +385,8 @@ StreamTrim TrimOf(const Context& ctx, const AddArgs& options) {
 bool NextId(const Context& ctx, const AddArgs& options, StreamId last, StreamId* id) {
   *id = options.id;
   if (options.any_id) {
-    // The time of the log entry is the same on all nodes. If the clock was set back, ids continue
-    // from the last one.
+    // Use the time of the log entry, which is the same on all nodes. If that is not after the last id, because the
+    // clock was set back or has not advanced, increment the last id instead.
     id->ms = static_cast<uint64_t>(std::max<int64_t>(ctx.db.access().ToUnixMs(ctx.now_ms()), 0));
     if (id->ms > last.ms) return true;
     *id = last;
@@ -411,14 +411,14 @@ StreamRemoval PlanTrimOf(Context& ctx, const Stream& stream, const AddArgs& opti
                   options.policy.value_or(ReferencePolicy::kKeep));
 }
 
-// Returns true unless the call trims with DELREF or ACKED, which may visit all pending entries and so is not short.
+// CommandSpec::is_short for XADD. Returns false for a trim with DELREF or ACKED, which may visit all pending entries.
 bool XaddIgnoresGroups(Args args) {
   ArgParser parser(args, 2);
   return !ParseXadd(parser).regards_groups();
 }
 
-// Adds an entry and trims the stream. An approximate trim could remove different entries on a replica, so
-// the effect names the exact length that remains.
+// Adds an entry and trims the stream. Replicas are sent the exact remaining length, because an approximate trim could
+// remove different entries there.
 void AddEntry(Context& ctx, const AddArgs& options, StreamId id, Args fields) {
   StreamWriter stream(ctx.db, ctx.args[1]);
   RemoveExpiredRecords(ctx, *stream);
@@ -444,7 +444,7 @@ void AddEntry(Context& ctx, const AddArgs& options, StreamId id, Args fields) {
   ReportEvents(ctx, {'t', "xadd"}, {'t', stream->size() < untrimmed ? "xtrim" : ""});
 }
 
-// Replies with the id of the original entry, if the call repeats a message of its producer.
+// If the call repeats an IDMP message of its producer, replies with the id of the original entry and returns true.
 bool AnswersDuplicate(Context& ctx, const Stream& stream, const AddArgs& options) {
   if (options.producer.empty() || !options.any_id) return false;
   const std::optional<StreamId> id = FindMessage(ctx, stream, options.producer, options.message);
@@ -638,7 +638,7 @@ void DeleteEntries(Context& ctx) {
   for (const DeleteResult result : results) ctx.reply.Integer(static_cast<int64_t>(result));
 }
 
-// Each id may be looked up in each group.
+// Returns the cost of XDELEX and XACKDEL, which may look up each id in each consumer group.
 Cost CostOfGroupLookups(const Command& /*command*/, Args args, const keyspace::Db& db) {
   const Object* const object = db.FindNoTouch(args[1]);
   if (object == nullptr || object->type() != keyspace::Type::kStream) return {};
@@ -765,7 +765,7 @@ constexpr CommandSpec kStreamCommands[] = {
          {"key last-id [ENTRIESADDED count] [MAXDELETEDID id]", "5.0.0", "O(1)",
           "Sets the last id of a stream."},
          {.events = {'t', "xsetid"}, .cost = NoCost}),
-    // Replicas may be older than Redis 8.6, so the next two commands note no effects.
+    // Replicas do not get XCFGSET or XIDMPRECORD, which Redis before 8.6 lacks: the handlers note no effects.
     Spec("xcfgset", Xcfgset, -2, kWrite | kFast, kUpdatesKey,
          {"key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]", "8.6.0",
           "O(N) where N is the number of remembered messages",

@@ -126,7 +126,7 @@ bool ReplyStreamRange(Context& ctx, const StreamEntries& entries, const StreamRa
   }
   if (ctx.deferred->dropped()) return true;
   if (!ctx.deferred->Accepts()) return false;
-  // The copy shares its leaves with the stream.
+  // Copying the entries is cheap, because the copy shares its leaves with the stream.
   const auto held = std::make_shared<StreamEntries>(entries);
   ctx.deferred->Add(ctx.reply, bytes, [held, range, count](ReplyWriter& reply) {
     WriteRange(reply, *held, range, count);

@@ -14,7 +14,7 @@
 
 namespace kiwi::commands {
 
-// For CommandSpec::tips.
+// The CommandSpec::tips of stream commands whose reply is not deterministic.
 inline constexpr std::string_view kAnyReply = "nondeterministic_output";
 
 inline constexpr std::string_view kInvalidStreamId =
@@ -50,7 +50,7 @@ std::string NoGroupError(std::string_view key, std::string_view group,
                          std::string_view suffix = {});
 // "NOGROUP No such consumer group 'g' for key name 'k'"
 std::string NoSuchGroupError(std::string_view key, std::string_view group);
-// Finds a group that must exist.
+// Finds a stream and its consumer group. Fails with NOGROUP if either is missing.
 bool FindStreamGroup(Context& ctx, std::string_view key, std::string_view name,
                      const keyspace::Stream** stream, const keyspace::StreamGroup** group);
 

@@ -182,7 +182,7 @@ void Xack(Context& ctx) {
 
 // --- XNACK ---
 
-// Says what a release does to the delivery count.
+// The effect of XNACK on an entry's delivery count: kSilent decrements it, kFail keeps it, kFatal sets kDeliveriesMax.
 enum class NackMode : uint8_t { kSilent, kFail, kFatal };
 
 struct NackArgs {
@@ -659,7 +659,7 @@ void ReplyProducers(ReplyWriter& reply, const keyspace::StreamProducers& produce
   ReplyNumber(reply, "iids-duplicates", static_cast<int64_t>(producers.duplicates));
 }
 
-// Shows the fields of Redis 8 only for a stream that uses its features. Other streams get Valkey's reply.
+// Implements XINFO STREAM. Replies as Valkey does, and adds the fields of Redis 8 only if the stream uses its features.
 void InfoStream(Context& ctx) {
   const Stream* found = nullptr;
   if (!FindStreamToDescribe(ctx, &found)) return;
@@ -671,8 +671,8 @@ void InfoStream(Context& ctx) {
   const bool has_producers = stream.producers() != nullptr && stream.producers()->in_use();
   ctx.reply.Map((full ? 9 : 10) + (has_producers ? kProducerFields : 0));
   ReplyNumber(ctx.reply, "length", static_cast<int64_t>(stream.size()));
-  // Kiwi has no radix tree. It reports its leaves, and about as many nodes as Redis would need for
-  // them.
+  // Kiwi's streams have no radix tree. Report the number of leaves, and about as many nodes as
+  // Redis would need for them.
   ReplyNumber(ctx.reply, "radix-tree-keys", leaves);
   ReplyNumber(ctx.reply, "radix-tree-nodes", std::max<int64_t>(2 * leaves, 1));
   ReplyId(ctx.reply, "last-generated-id", stream.last_id);

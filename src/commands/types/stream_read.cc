@@ -37,7 +37,7 @@ using keyspace::StreamWriter;
 namespace {
 
 constexpr StreamId kUndelivered = StreamId::Max();  // ">"
-// A read that finds nothing is logged only if its consumer was last seen at least this long ago.
+// An XREADGROUP that finds no entries goes into the log, to update its consumer's seen time, only once per this period.
 constexpr int64_t kSeenPrecisionMs = 1000;
 
 struct ReadArgs {
@@ -74,7 +74,8 @@ void ParseStreams(ArgParser& parser, ReadArgs* read) {
   read->ids = rest.subspan(rest.size() / 2);
   parser.Require(!read->grouped || read->group.data() != nullptr,
                  "ERR Missing GROUP option for XREADGROUP");
-  // Refuse repeated keys: each one scans its pending entries again, even in readiness checks, which have no budget.
+  // With CLAIM, refuse a repeated key. Each repetition would scan the pending entries again, even in
+  // Blocking::ready, which no budget limits.
   if (read->claim_idle_ms) {
     const std::unordered_set<std::string_view, StringHash> distinct(read->keys.begin(),
                                                                     read->keys.end());
@@ -138,7 +139,7 @@ std::optional<int64_t> BlockMs(Args args) {
   return read.error.empty() ? read.block_ms : std::nullopt;
 }
 
-// Resolves "$" and "+". Returns false for any other text.
+// Sets *id to the id after which "$" or "+" starts reading. Returns false for any other text.
 bool MomentId(std::string_view text, const Stream* stream, StreamId* id) {
   text = UpToNul(text);
   if (text != "$" && text != "+") return false;
@@ -178,7 +179,8 @@ std::string ResolveId(const ReadArgs& read, size_t i, const Object* object, Stre
   return ParseStreamId(read.ids[i], id) ? std::string() : std::string(kInvalidStreamId);
 }
 
-// Like Redis, counts a released entry as idle since the Unix epoch.
+// Returns the time since the entry's last delivery. As in Redis, an entry released by XNACK is
+// idle since the Unix epoch.
 int64_t IdleMs(const Db& db, const PendingEntry& entry) {
   if (entry.released()) return db.access().ToUnixMs(db.display_ms());
   return std::max<int64_t>(db.display_ms() - entry.delivered_ms, 0);
@@ -209,10 +211,10 @@ bool HasUndelivered(const Stream& stream, const StreamGroup& group) {
   return stream.size() > 0 && stream.last_entry() > group.last_id;
 }
 
-// Returns true if the reply has an element for this stream.
+// Returns true if the reply of XREAD or XREADGROUP will include this stream.
 bool HasEntries(const ReadArgs& read, const Db& db, const Stream& stream, StreamId after) {
   if (!read.grouped) return stream.size() > 0 && stream.last_entry() > after;
-  if (after != kUndelivered) return true;  // The consumer's history, even if it is empty.
+  if (after != kUndelivered) return true;  // A history read is answered even if it is empty.
   if (HasUndelivered(stream, *stream.FindGroup(read.group))) return true;
   bool claimable = false;
   VisitClaimable(read, db, stream, [&](const PendingEntry&) {
@@ -261,7 +263,7 @@ struct StreamResult {
 
 // --- XREADGROUP ---
 
-// Takes the released entries, and then those that have been idle the longest.
+// Implements CLAIM: assigns to the consumer the entries released by XNACK, and then those that have been idle longest.
 std::vector<ClaimedEntry> ClaimIdle(Context& ctx, const ReadArgs& read, size_t i,
                                     const Stream& stream, StreamGroup& group,
                                     const SeenConsumer& seen) {
@@ -373,7 +375,8 @@ void ReplyHistory(Context& ctx, const Stream& stream, const std::vector<StreamId
   }
 }
 
-// With CLAIM, each entry also has its idle time and its earlier deliveries, which are 0 if it is new.
+// Replies for XREADGROUP CLAIM, which adds each entry's idle time and earlier delivery count.
+// Both are 0 for new entries.
 void ReplyWithClaimed(Context& ctx, const Stream& stream, const StreamResult& found) {
   const auto reply = [&](const StreamEntry& entry, const ClaimedEntry& before) {
     ReplyStreamEntry(ctx.reply, entry, 2);
@@ -407,7 +410,8 @@ bool FindIds(Context& ctx, const ReadArgs& read, std::vector<StreamId>* ids) {
   return error.empty();
 }
 
-// Answers an XREADGROUP like a read if it has nothing to do, so idle polling costs at most one log entry a second.
+// NoOp::answer for XREADGROUP. Answers a call that has nothing to do without the log, so that an idle consumer's
+// polling costs at most one log entry a second.
 bool ReadsNothing(Context& ctx) {
   const ReadArgs read = ParseRead(ctx.args, /*grouped=*/true);
   std::vector<StreamId> ids;
@@ -456,8 +460,8 @@ size_t AllReaders(const Object& /*stream*/, std::string_view /*queue*/) {
   return Blocking::kAllClients;
 }
 
-// Each group has two queues, because only clients with CLAIM can take a released entry. The name of
-// a queue is one of these bytes, followed by the group's name.
+// Clients that block on a group wait in one of two queues, because only those with CLAIM can take an entry that XNACK
+// has released. The name of a queue is one of these bytes, followed by the group's name.
 constexpr char kClaimingQueue = 'c';
 constexpr char kPlainQueue = 'p';
 
@@ -479,7 +483,7 @@ size_t GroupReaders(const Object& object, std::string_view queue) {
 // Returns the time until the next entry can become idle enough for CLAIM, or 0 without CLAIM.
 int64_t MsUntilClaimable(Args args, const Db& db) {
   constexpr int64_t kScannedPerMs =
-      20;  // Each check scans all pending entries, so long lists wait.
+      20;  // Checks scan all pending entries, so more entries mean rarer checks.
   int64_t interval_ms = 100;
   const ReadArgs read = ParseRead(args, /*grouped=*/true);
   if (!read.claim_idle_ms || !read.error.empty()) return 0;

@@ -44,7 +44,7 @@ bool ReplyGet(Context& ctx, std::string_view key, const Object** object) {
   return ReplyString(ctx, **object, budget);
 }
 
-// If `at_ms` has already passed, stores nothing and expires the old value.
+// Stores the value with the expiry `at_ms`. If that time has passed, stores nothing and expires the old value.
 void SetUntil(Context& ctx, std::string_view key, std::string_view value, int64_t at_ms) {
   if (at_ms != kNoExpiry && at_ms <= ctx.now_ms()) {
     ctx.db.SetExpiry(key, at_ms);
@@ -97,10 +97,10 @@ struct ValueOptions {
   bool get = false;
   ExpiryOption expiry;  // Its keyword is PERSIST for GETEX, and otherwise KEEPTTL.
   std::optional<Comparison> comparison;
-  std::string_view operand;  // What the value is compared with.
+  std::string_view operand;  // The argument of IFEQ, IFNE, IFDEQ or IFDNE.
 };
 
-// Goes on after an error, because ACL must see GET even in a malformed call.
+// Parses the options of `command`. Goes on after an error, because ACL must see GET even in a malformed call.
 ValueOptions ParseValueOptions(ArgParser& parser, OptionsOf command) {
   static constexpr Keyword<bool> kConditions[] = {{"nx", false}, {"xx", true}};
   const bool is_set = command == OptionsOf::kSet;
@@ -198,14 +198,15 @@ uint16_t KeyFlagsOfSet(Args args) {
   return gets ? kKeyRW | kKeyAccess | kKeyUpdate : kKeyOW | kKeyUpdate;
 }
 
-// Replicas need absolute times, and may not know the comparisons.
+// Sends replicas the resulting string if SET has an expiry, which must become absolute, or a comparison such as
+// IFEQ, which they may not know.
 void EffectOfSet(const AppliedCommand& done, EffectWriter& out) {
   const ValueOptions options = SetOptions(done.args());
   const bool translated = options.expiry.unit || options.comparison;
   translated ? effects::Strings(done, out) : effects::AsSent(done, out);
 }
 
-// SET is a no-op if NX or XX fails, as it does for a lock that is taken.
+// NoOp::answer for SET whose NX or XX condition fails, as when a client polls a lock that is taken.
 bool StoresNothing(Context& ctx) {
   ValueOptions options;
   int64_t at_ms = kNoExpiry;
@@ -428,7 +429,7 @@ void Getrange(Context& ctx) {
   if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
   if (object == nullptr || (start < 0 && end < 0 && start > end)) return ctx.reply.Bulk("");
   const auto length = static_cast<int64_t>(StringLength(*object));
-  // An index before the start is clamped to the start, even if it is the end index.
+  // Clamp a negative index that reaches before the string to 0. Unlike in LRANGE, this also applies to `end`.
   if (start < 0) start = std::max<int64_t>(start + length, 0);
   if (end < 0) end = std::max<int64_t>(end + length, 0);
   end = std::min(end, length - 1);
@@ -534,7 +535,7 @@ void Incrbyfloat(Context& ctx) {
   ctx.reply.Bulk(text);
 }
 
-// Replicas get the result, because their floating-point arithmetic may differ.
+// Sends replicas the resulting value instead of INCRBYFLOAT, because their floating-point arithmetic may differ.
 void EffectOfIncrbyfloat(const AppliedCommand& done, EffectWriter& out) {
   StringScratch scratch;
   out.Add({"set", done.key(), StringBytes(*done.object(), scratch), "KEEPTTL"});
@@ -545,7 +546,7 @@ constexpr uint16_t kKeyFlags = kKeyRW | kKeyAccess | kKeyUpdate;
 
 // --- INCREX ---
 
-// The arithmetic of INCREX BYINT. Sums are exact, so an overflow is just a result out of bounds.
+// The arithmetic of INCREX BYINT. It uses 128 bits, so a sum that overflows int64_t is just a result out of bounds.
 struct IntegerCounter {
   using Number = __int128;
   static constexpr std::string_view kMalformed = " is not an integer or out of range";
@@ -596,7 +597,7 @@ struct IncrexOptions {
   bool keeps_expiry = false;  // ENX: only a key without a time to live gets one.
 };
 
-// Returns `otherwise` if there is no text. `name` is the subject of the error.
+// Parses `text`, or returns `otherwise` if it is absent. `name` names the argument in the error message.
 template <typename Counter>
 typename Counter::Number ParseNumber(ArgParser& parser, std::optional<std::string_view> text,
                                      std::string_view name,
@@ -607,7 +608,8 @@ typename Counter::Number ParseNumber(ArgParser& parser, std::optional<std::strin
   return otherwise;
 }
 
-// No option may be repeated. The bounds are checked later, when their type is known.
+// Parses the options of INCREX, none of which may repeat. LBOUND and UBOUND stay text, because a later
+// BYFLOAT decides their type.
 IncrexOptions ParseIncrex(ArgParser& parser) {
   IncrexOptions options;
   const auto eat_value = [&](std::string_view word, std::optional<std::string_view>* value) {
@@ -702,7 +704,7 @@ void Increx(Context& ctx) {
 // keeps only two of its rows. Walking back from the end needs just one bit for each cell: whether
 // the path went up or left.
 
-// The most cells that are computed under the locks, or between two pauses.
+// The most table cells that LCS computes under the stripe locks. A deferred LCS pauses after this many.
 constexpr size_t kCellsAtOnce = 64 << 10;
 
 // A run of bytes that both strings share. The positions are inclusive.
@@ -714,7 +716,8 @@ struct Match {
 
 class Subsequence {
  public:
-  // Walk may be called only if `trace` is set. Calls `pause` after every kCellsAtOnce cells.
+  // Computes the table, and calls `pause` after every kCellsAtOnce cells. `trace` records the
+  // path, which Walk requires.
   Subsequence(std::string_view a, std::string_view b, bool trace, FunctionRef<void()> pause)
       : a_(a), b_(b) {
     std::vector<uint32_t> above(b.size() + 1, 0);
@@ -795,8 +798,8 @@ bool ParseLcsOptions(Context& ctx, LcsOptions* options) {
   return parser.Check(ctx);
 }
 
-// Redis needs four bytes for each cell, and refuses a table larger than the longest string. Kiwi
-// keeps that limit, because it also bounds the time.
+// Returns false after replying with an error if Redis would refuse the LCS: its table, at four bytes a cell, must not
+// exceed proto-max-bulk-len. Kiwi needs less memory, but keeps that limit because it also bounds the time.
 bool CheckCost(Context& ctx, size_t a_size, size_t b_size) {
   const auto cells = static_cast<unsigned __int128>(a_size + 1) * (b_size + 1);
   if (cells * 4 <= static_cast<unsigned __int128>(MaxStringBytes(ctx))) return true;
