@@ -152,7 +152,8 @@ bool ReplicationFeed::Resume(std::shared_ptr<connection::PushQueue> replica,
       (options.takes_field_expiry || position.offset >= stream_->field_expiry_end())) {
     missed = stream_->ReadFrom(position.offset);
   }
-  // Refuse a gap that could overflow the replica's output limit, because it would be closed and reconnect forever.
+  // Require a full sync if the missed bytes could overflow the replica's output limit. The replica would otherwise be
+  // closed and resume again forever.
   const size_t limit = settings_.replica_output_limit().hard_bytes;
   if (!missed || (limit != 0 && missed->size() > limit / 2)) {
     ++counts_.partial_syncs_refused;
@@ -307,7 +308,8 @@ void ReplicationFeed::NoteCommand(const keyspace::Db& db,
   noted_index_ = index;
   noted_field_expiry_ = noted_field_expiry_ || LeavesExpiringFields(db, changes);
   commands::AddEffects(db, changes, &noted_);
-  // A script that overwrites one key in a loop can write gigabytes, which no replica would accept.
+  // End the stream if the collected commands exceed the replicas' output limit. A script that overwrites one key in a
+  // loop can produce gigabytes.
   const size_t limit = settings_.replica_output_limit().hard_bytes;
   if (limit == 0 || noted_.bytes() <= limit) return;
   const commands::EffectList dropped = std::exchange(noted_, {});
@@ -369,7 +371,7 @@ void AddMasterLinkStats(const commands::ClusterState& cluster, uint64_t offset,
     rows.Field("master_link_down_since_seconds", heard ? leader->lag_s : -1);
   }
   rows.Constant("slave_priority", 100);
-  rows.Field("slave_read_only", cluster.enabled);  // Otherwise a follower forwards writes.
+  rows.Field("slave_read_only", cluster.enabled);  // Standalone followers forward writes.
   rows.Constant("replica_announced", 1);
 }
 

@@ -75,7 +75,7 @@ void AddReplicationStats(const commands::ClusterState& cluster, const Replicatio
 // node has its own stream. It starts a new one after a restart, after a snapshot, and after a time
 // without replicas.
 
-// Commands that are sent together.
+// Commands that are appended to the replication stream in one piece.
 struct ReplicatedUnit {
   static constexpr int kAnyDb = -1;
   static constexpr uint64_t kNoIndex = UINT64_MAX;
@@ -144,7 +144,8 @@ class ReplicationFeed {
   bool Resume(std::shared_ptr<connection::PushQueue> replica, const StreamPosition& position,
               const ReplicaOptions& options = {}) KIWI_EXCLUDES(mu_);
   void Remove(const connection::PushQueue& replica) KIWI_EXCLUDES(mu_);
-  // Forwards a Pub/Sub message. Call PushQueue::Wake after this method and those below.
+  // Forwards a Pub/Sub message to the replicas. After this method, and after any other below that sends to replicas,
+  // call PushQueue::Wake.
   void Publish(bool sharded, std::string_view channel, std::string_view message) KIWI_EXCLUDES(mu_);
   // Pings the replicas, which treat a silent connection as dead, and ends a stream that has had no
   // replica for the backlog's time to live. Call this once a second.
@@ -163,16 +164,16 @@ class ReplicationFeed {
   // --- the applier ---
   // Returns true if there is a stream, so applied writes must be reported.
   bool any() const { return any_.load(std::memory_order_relaxed); }
-  // Reports the applied command that is the cause in `db.access()`. The caller still holds its
-  // stripes.
+  // Collects the effects of the command just applied (`db.access().cause`), for EndRecord to send. The caller must
+  // still hold the command's keyspace locks.
   void NoteCommand(const keyspace::Db& db, std::span<const commands::ChangedKey> changes)
       KIWI_EXCLUDES(mu_);
   void NoteExpired(int db, std::string_view key);
   void NoteExpiredFields(int db, std::string_view key, const keyspace::ExpiredFields& fields);
-  // Sends the reported commands as one unit.
+  // Sends the commands collected by the Note methods as one ReplicatedUnit. Call it after each record of a log entry.
   void EndRecord() KIWI_EXCLUDES(mu_);
-  // Drops commands that were reported but not sent, because the stream began or ended in the middle of their record.
-  // No replica misses them: the RDB file of a later replica contains the whole entry.
+  // Call it after each log entry. Drops commands that were collected but not sent, because the stream began or ended in
+  // the middle of their record. No replica misses them: the RDB file of a later replica contains the whole entry.
   void EndEntry();
   // Ends the stream, because all data were replaced. Replicas then need a full sync.
   void CloseAll() KIWI_EXCLUDES(mu_);
@@ -225,8 +226,8 @@ class ReplicationFeed {
 
 // --- one client ---
 
-// The state of a client that replicates with SYNC or PSYNC. The object belongs to the thread that
-// runs the client's batch, or else to the client's loop.
+// The state of a client that replicates with SYNC or PSYNC. Not thread-safe: only the thread that runs the client's
+// commands may use it, or the client's net loop while none is running.
 class ReplicaClient {
  public:
   // The arguments must outlive this object.

@@ -27,9 +27,9 @@ namespace kiwi::request {
 
 // --- the state of the node ---
 //
-// The gate refuses commands while the node is not serving (identity/view.h). As in Redis,
-// commands that need no data pass, such as INFO and RAFT.STATUS: those flagged `loading`, or
-// `stale` on a barred node. The authorizer may still refuse them.
+// ClientGate refuses commands while the node is not serving (identity/view.h). As in Redis, commands that need no data,
+// such as INFO and RAFT.STATUS, still pass: those with the flag `loading`, or, on a node that is barred from its
+// cluster, those with the flag `stale`. The Authorizer may still refuse them.
 
 // The class is thread-safe.
 class ClientGate {
@@ -45,8 +45,8 @@ class ClientGate {
   identity::State state() const { return state_.load(std::memory_order_relaxed); }
   bool open() const { return state() == identity::State::kServing; }
   bool barred() const { return state() == identity::State::kBarred; }
-  // Returns false while kShard closes the gate, that is, until this shard has checked in. Until then the whole shard
-  // may be an old copy whose ACL still has users that were deleted since.
+  // Returns false while the source kShard closes the gate, that is, until this shard has checked in with the cluster.
+  // Until then the whole shard may be an old copy whose ACL still has users that were deleted since.
   bool checked_in() const { return checked_in_.load(std::memory_order_relaxed); }
   // Returns true if the gate will not open soon, so a client should try another node.
   bool hopeless() const { return state() >= identity::State::kBehind; }
@@ -57,8 +57,8 @@ class ClientGate {
   }
   // Returns the error reply for refused commands. Client libraries wait and retry after LOADING.
   std::string Error() const { return "LOADING " + condition().ToString(); }
-  // Returns true if a connection from before the node was barred must be closed now. A grace period
-  // first lets its client receive the error. Both times are monotonic.
+  // Returns true if a connection must be closed now, because it was opened before this node was barred from its
+  // cluster. The client first gets kFarewellMs to receive the error. Both times are monotonic.
   bool EndsConnection(int64_t created_ms, int64_t now_ms) const {
     const int64_t barred_ms = barred_ms_.load(std::memory_order_relaxed);
     return barred() && created_ms <= barred_ms && now_ms - barred_ms > kFarewellMs;
@@ -78,12 +78,11 @@ class ClientGate {
 //
 // Refuses or redirects commands by their keys, as Redis Cluster does, if cluster-enabled is set.
 //
-// With shards, the slot states tell whether a slot is here (keyspace/slot_states.h). The leader
-// runs the commands of all slots that are here. Other nodes run no commands with keys, except reads
-// of READONLY connections. While no leader is known, those reads run only if they need not be
-// linearizable.
+// With shards, keyspace::SlotStates tells whether this shard owns a slot. The leader runs the commands of all slots
+// that its shard owns. Followers run no commands with keys, except reads of READONLY connections. While no leader is
+// known, those reads run only if they need not be linearizable.
 
-// Where a command runs. It may go on here if there is no error and no wait.
+// The result of Redirect::Check. The command may run on this node if `error` is empty and `wait` is kNone.
 struct Placement {
   enum class Wait : uint8_t {
     kNone,
@@ -94,7 +93,7 @@ struct Placement {
 
   std::string error;
   Wait wait = Wait::kNone;
-  bool on_replica = false;  // The command was let through as a read, so it must not write.
+  bool on_replica = false;  // Admitted on a follower as a read, so it must not write.
 };
 
 // Any thread may call the const methods.
@@ -114,7 +113,8 @@ class Redirect {
   // Decides whether the command may run or be queued on this node.
   Placement Check(const SessionState& session, const commands::Command& command,
                   commands::Args args) const;
-  // Returns true if this node runs commands on the keys of its shard. Takes no lock.
+  // Returns true if this node runs the session's reads, or its writes, instead of redirecting them
+  // to the leader. Takes no lock.
   bool Serves(const SessionState& session, bool write) const {
     return Serves(node_->leader(), session, write);
   }
@@ -154,9 +154,9 @@ class Redirect {
 // - Commands that reveal no data always run.
 // - Until the node has caught up after its start and its shard has checked in, only the recovery
 //   commands run besides those.
-// - After that, reads and writes run. A write is guarded by its user's record (raft::Guard), and a
-//   linearizable read confirms the login first. A weak read shows only data from a log position at
-//   which the login was valid.
+// - After that, reads and writes run. A write is logged with a raft::Guard, so it is skipped if its user has changed.
+//   A linearizable read confirms the login first. A read that accepts stale data shows only data from a log
+//   position at which the login was valid.
 // - Other commands, including the recovery commands, wait for the confirmation. They run without it
 //   if the node is cut off or far behind, so that operators can still work on it.
 //
@@ -179,8 +179,8 @@ class Authorizer {
   Step LogInByCertificate(Batch& batch);
   // Confirms a provisional login if that needs no wait.
   void ConfirmLogin(Batch& batch);
-  // Applies the class comment's rules to a request that passed CheckLogin and CheckPermissions. Returns nullopt if the
-  // request may go on, or else the pass's next step.
+  // Holds a request back, or rejects it, if it must not run while this node's ACL users may be stale (see the class
+  // comment). Call this after CheckLogin and CheckPermissions. Returns nullopt if the request may run.
   std::optional<Step> AwaitCurrentUsers(Batch& batch, Request& request);
 
   // The checks return the text of an error, or an empty string. Call CheckLogin first, because it
@@ -249,7 +249,8 @@ class Admission {
   // Checks that the request, added to the `used_bytes` that its log record already has, stays within
   // raft::kRecordBytesMax. Other nodes would refuse a larger record.
   std::optional<Step> AdmitSize(Batch& batch, Request& request, size_t used_bytes);
-  // Checks a request against the current slot states, after its pass was skipped because its guard failed.
+  // Checks a request against the current slot states. Used when the applier has skipped the records of the request's
+  // pass, because their raft::Guard failed.
   Placement RecheckSlots(const Batch& batch, const Request& request) const;
 
   uint64_t slots_version() const { return slots_.version(); }

@@ -59,11 +59,12 @@ class Applier final : public raft::StateMachine {
           datadir::SnapshotKeeper* snapshots, const raft::EntryTime& clock);
   ~Applier() override;
 
-  // Receives the name and the bytes of each voided record that is skipped. It may block.
+  // Receives the name and the bytes of each voided record, which all nodes skip because it has crashed or hung one of
+  // them (raft/node/poison_tracker.h). The callback may block.
   using OnVoid =
       std::function<void(raft::RecordPosition, std::string_view name, std::string_view bytes)>;
-  // A node that serves clients calls this before it starts. `path` needs the Raft node, so it is
-  // created after the applier. It must outlive every call.
+  // Lets the applier answer clients. Call this before the node starts. `path` is no constructor argument, because it
+  // needs the Raft node, which is created after the applier. It must outlive every call.
   void Connect(RequestPath* path, OnVoid on_void);
   // Call this before the node starts. `forwarded` holds the proposals of this node's clients that
   // another node appends to the log.
@@ -107,8 +108,8 @@ class Applier final : public raft::StateMachine {
   struct ApplyPosition {
     keyspace::AccessContext access;
     uint64_t seed = 0;
-    // The number of the entry's next command or transaction, which gives each its own seed. Records
-    // without an effect count too, so this equals raft::RecordPosition::record.
+    // The position of the next command or transaction within the entry, from which its random seed is derived. Skipped
+    // records count too, so this equals raft::RecordPosition::record.
     uint64_t ordinal = 0;
     uint64_t feature_level = raft::kBaseFeatureLevel;
   };
@@ -134,8 +135,8 @@ class Applier final : public raft::StateMachine {
                 uint64_t db, protocol::ReplyWriter& reply, commands::DeferredReply* deferred,
                 uint64_t client_id = 0);
   bool ApplyBatch(ApplyPosition& position, Batch& batch);
-  // Notifies listeners and serves woken clients. Call this after each command, transaction or script. `cause` is the
-  // record's batch, or null.
+  // Notifies keyspace listeners and serves the blocked clients that the record has woken. Call this after each command,
+  // transaction or script. `cause` is the batch that proposed the record, or null.
   void EndRecord(Batch* cause);
   const keyspace::Records& records() const { return keyspace_->records(); }
   // Decodes and applies records. Returns kBusy if the thread would have to block and must not.
@@ -146,10 +147,10 @@ class Applier final : public raft::StateMachine {
   void RefreshBans() KIWI_EXCLUDES(bans_mu_);
   // Returns the error with which a ban refuses the transaction, or an empty string.
   std::string RefuseBanned(const Request& exec) const;
-  // Returns true if this thread must not wait, but its next change may have to write checkpoint
-  // data first.
+  // Returns true if Apply must hand over to a thread that may block: the running checkpoint has fallen behind, so the
+  // next change of a key may have to write checkpoint data first.
   bool MustLeave() const { return may_block_ == MayBlock::kNo && checkpointer_->FallsBehind(); }
-  // Returns null if the command cannot run. It then has no effect on any node.
+  // Returns the table row of a logged write. Returns null if the write is invalid, in which case all nodes skip it.
   const commands::Command* FindWrite(const raft::CommandRecord& record) const;
   // Returns a writer for a reply that no client of this node reads. The writer drops large parts.
   protocol::ReplyWriter DiscardedReply();

@@ -43,15 +43,14 @@ int HangSignal() { return SIGRTMIN; }
 // blamed on a command.
 thread_local ApplyWatch* t_applying = nullptr;
 
-// The file is smaller than a sector and is overwritten in place, so a mark can be written on a full
-// disk.
+// The mark file is smaller than a sector and is overwritten in place, so a mark can be written on a full disk.
 constexpr datadir::SmallFileFormat kMarkFormat = {.name = "apply mark", .magic = "KIWI-MRK"};
 enum MarkFlag : uint8_t { kMarkStuck = 1, kMarkProof = 2, kMarkReplaying = 4 };
 using CommandName = std::array<char, 48>;
 
 constexpr off_t kMarkFileBytes = 114;
 
-// Encodes the file without allocating, for signal handlers.
+// Encodes the mark file without allocating, for signal handlers.
 class MarkBytes {
  public:
   template <typename... Fields>
@@ -206,7 +205,7 @@ void ApplyWatch::Start(std::function<Probe()> probe, std::vector<std::string> re
   static std::once_flag installed;
   std::call_once(installed, [] {
     void* frame = nullptr;
-    backtrace(&frame, 1);  // The first call loads a library.
+    backtrace(&frame, 1);  // Loads a library now, which a signal handler must not do.
     struct sigaction action{};
     action.sa_sigaction = OnSignal;
     action.sa_flags = SA_SIGINFO | SA_ONSTACK | SA_RESTART;
@@ -229,8 +228,8 @@ Status ApplyWatch::Store(const raft::MarkRule& rule) {
   MutexLock lock(file_mu_);
   rule_ = rule;
   Status status = OpenAndSync();
-  // If the write has failed, remove the file and carry on: without it, the node only loses its ability to void
-  // records, whereas a stale file could falsely prove that a record was never applied.
+  // If the mark could not be written, try to remove the file and carry on. A stale file could falsely prove that a
+  // record was never applied, whereas a missing one only keeps this node from voiding records.
   if (status.ok() || rule.idle.proof || !RemoveApplyMark(dir_).ok()) return status;
   KIWI_LOG(kWarn, "this node cannot mark a record that stops it error=\"{}\"", status.message());
   file_missing_ = true;
@@ -262,7 +261,7 @@ bool ApplyWatch::Write(const raft::ApplyMark& mark, std::string_view command) co
   return pwrite(fd_, bytes.view().data(), bytes.view().size(), 0) == std::ssize(bytes.view());
 }
 
-// These marks are not synced, because they have to survive only the process.
+// Does not sync the file, because an advance mark must survive only a crash of the process, not of the machine.
 void ApplyWatch::Mark(const Sample& sample) {
   MutexLock lock(file_mu_);
   if (sample.name == nullptr) {
@@ -318,7 +317,8 @@ void ApplyWatch::OnSignal(int number, siginfo_t* info, void* /*context*/) {
     if (sample.name != nullptr) watch->Fail(sample);
   }
   if (hang) _exit(1);
-  // Restore the previous action, which writes the core dump or a sanitizer's report. A fault recurs on return.
+  // Pass the signal on to the previous handler, which writes the core dump or a sanitizer's report. A hardware fault
+  // recurs when this handler returns; other signals must be raised again.
   sigaction(number, &g_previous_actions[static_cast<size_t>(number)], nullptr);
   if (info->si_code <= 0 || number == SIGTRAP) raise(number);
 }
@@ -334,7 +334,8 @@ void ApplyWatch::Fail(const Sample& sample) {
 
 // --- The watching thread ---
 
-// A sample may mix the fields of two records, so the watchdog acts only on one that repeats.
+// Reads the applier's position without a lock. The result may mix the fields of two records, so the watchdog acts only
+// when two consecutive samples are equal.
 ApplyWatch::Sample ApplyWatch::TakeSample() const {
   const char* const name = name_.load(std::memory_order_acquire);
   return {.position = {.index = index_.load(std::memory_order_relaxed),

@@ -7,9 +7,9 @@
 // cases the record cannot finish after the mark is written, so the mark proves that this node never
 // applied it.
 //
-// The OOM killer runs no handler, so the watchdog also marks a slow record in advance. If a run did
-// not finish its replay, the next run marks every record of the replay in advance. A mark made in
-// advance is not a proof.
+// The OOM killer runs no handler, so the watchdog also marks a slow record while it is still running. If the process
+// ended while it replayed its log at startup, the next start marks every replayed record before applying it. Such an
+// advance mark is no proof, because the record may have finished.
 #pragma once
 
 #include <sys/types.h>
@@ -41,7 +41,7 @@ struct StoredMark {
   std::string Describe() const;
 };
 
-// A file that is missing or damaged, or belongs to another log, counts as an empty mark.
+// Reads the mark file in `dir`. Returns an empty mark if the file is missing or damaged, or belongs to another log.
 StoredMark ReadApplyMark(const std::string& dir, uint64_t incarnation);
 // Removes the file durably, if there is one.
 Status RemoveApplyMark(const std::string& dir);
@@ -84,8 +84,8 @@ class ApplyWatch {
   void EndRecord() { name_.store(nullptr, std::memory_order_relaxed); }
   void EndEntry();
 
-  // Suspends the watch while the applying thread does work that is not part of the record, such as
-  // a read in a transaction. Does nothing on other threads.
+  // Suspends the ApplyWatch while the applying thread does work that is not part of the log record, such as a read in a
+  // transaction, so that a crash there is not blamed on the record. Does nothing on other threads.
   class Suspension {
    public:
     Suspension();
@@ -123,7 +123,7 @@ class ApplyWatch {
   // Sleeps until the next sample. Returns false if the thread must stop.
   bool Pause();
   void SetStall(std::optional<Stall> stall) KIWI_EXCLUDES(mu_);
-  // Marks the record in advance. A sample without a name clears the mark.
+  // Writes an advance mark for a record that has not failed yet. A sample without a name clears the mark.
   void Mark(const Sample& sample) KIWI_EXCLUDES(file_mu_);
   Status OpenAndSync() KIWI_REQUIRES(file_mu_);
   // Writes the mark file without syncing it. Returns false on failure. A signal handler may call this.

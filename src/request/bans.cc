@@ -28,7 +28,8 @@ uint64_t HashProgram(Args call) {
   return program.empty() ? 0 : Checksum64(program);
 }
 
-// Hashes the calls, ignoring what a retry may change: the ONCE receipt, the command name's case, the script's naming.
+// Hashes the calls so that a retry gets the same hash. Ignores the ONCE wrapper, the case of the command name, and
+// whether a script is given by its text or its SHA-1.
 uint64_t HashCalls(LoggedCalls calls) {
   uint64_t hash = 0;
   for (const Args call : calls) {

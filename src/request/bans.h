@@ -1,5 +1,6 @@
-// Bans the call of a voided record (docs/decisions/048-poison-records.md). Otherwise a client that retries the call
-// would crash or hang the cluster again. The bans are stored in the keyspace, so all nodes refuse the same calls.
+// A record that has crashed or hung the server is voided: all nodes skip it (docs/decisions/048-poison-records.md). Its
+// call is then banned, because a client that retries the call would stop the cluster again. The bans are stored in the
+// keyspace, so all nodes refuse the same calls.
 #pragma once
 
 #include <cstdint>

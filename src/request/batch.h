@@ -13,10 +13,9 @@
 //
 // An owner must not touch the batch after handing it on, because another thread may own it already.
 //
-// A batch is executed in passes. A pass walks the requests in order. It answers a request at once
-// if it can, and encodes writes for the log. A short read that follows a write of the same pass is
-// attached to that log position, and the applier runs it there. So is a short script that cannot
-// write.
+// A batch is executed in passes. A pass goes through the requests in order. It answers a request at once if it can, and
+// encodes writes for the log. A short read that follows a write of the same pass is "attached": the applier runs it at
+// that write's log position. A short script that cannot write is attached too.
 //
 // No other client's write can come between the requests of a pass. So a WATCH that follows a write is "elided": it
 // registers no keys. This holds only if the same pass reaches the EXEC, DISCARD or UNWATCH without another write.
@@ -70,7 +69,7 @@ namespace kiwi::request {
 // Where the reply to a request comes from.
 enum class RequestState : uint8_t {
   kWaiting,   // The request has not been executed yet.
-  kAnswered,  // The reply is in Pass::side at [side_begin, side_end), or already in the replies.
+  kAnswered,  // Already in PassOutcome::replies, or in Pass::side at [side_begin, side_end).
   kWrite,     // The applier replies when it applies the request's record.
   kRead,      // The applier runs the read at the pass's log position.
   kExec,      // The applier runs the transaction at the pass's log position.
@@ -88,8 +87,8 @@ struct Request {
   RequestState state = RequestState::kWaiting;
   uint8_t resp_version = 2;      // The session's protocol version at execution.
   bool suppressed = false;       // CLIENT REPLY OFF or SKIP drops the reply.
-  bool expiry_proposed = false;  // The read has logged its deletions, and will not do so again.
-  uint8_t expiry_failures = 0;   // How often a leader change has lost those deletions.
+  bool expiry_proposed = false;  // The read has already proposed to delete its expired keys.
+  uint8_t expiry_failures = 0;   // How often a leader change has lost that proposal.
   bool suppression_decided = false;
   bool tracking_decided = false;
   bool reported = false;       // The statistics already count this WATCH or MULTI.
@@ -216,8 +215,8 @@ class BlockedWait {
 class Batch;
 struct LargeArgs;  // upload.h
 
-// Returns the digest of a guard (raft::Guard). A `slots_version` of 0 demands no particular
-// version.
+// Returns the value for raft::Guard::digest, which makes all nodes skip the guarded records if the ACL user or the slot
+// states have changed. A `slots_version` of 0 accepts any slot states.
 inline uint64_t GuardDigest(uint64_t user_digest, uint64_t slots_version) {
   return user_digest + slots_version;
 }
@@ -243,8 +242,8 @@ enum class ReadGrant : uint8_t { kNone, kWeak, kQuorum, kLease };
 // the wait fails.
 enum class LoginWait : uint8_t { kNone, kWaiting, kGivenUp };
 
-// Set by the session when it submits a pass. Admission asks the circuit breaker again when the pass
-// leaves the queue.
+// The timing and circuit breaker state of one pass, set when the session submits it. Admission::AdmitPass updates
+// `refused` when the pass leaves the queue.
 struct Submission {
   int64_t since_ns = 0;
   bool timed = false;  // The response time is measured.
@@ -267,16 +266,16 @@ struct Pass {
   bool slow = false;       // Applying the pass may take long.
   // Set by the applier if the command of a blocked client found nothing to pop.
   bool found_nothing = false;
-  // Set by the applier if the pop failed on one key. The command then checks its keys before it
-  // fails or blocks again.
+  // Set by the applier if the pop of a woken client replied with an error, perhaps because one of its keys has changed
+  // its type. The command then checks all its keys again, before it fails or blocks again.
   bool retry_keys = false;
   std::string encoded;       // The records for the log.
   std::string side;          // Replies that must wait for those of earlier writes.
-  uint64_t user_digest = 0;  // The digest that the guard of `encoded` demands.
-  // The version of the slot states before the first request was admitted. The guard also demands
-  // it.
+  uint64_t user_digest = 0;  // The ACL user's digest in the raft::Guard of `encoded`.
+  // The version of the slot states before the first request was admitted. All nodes skip the pass's records if the
+  // version has changed by the time they are applied.
   uint64_t slots_version = 0;
-  bool skipped = false;  // The guard has failed, so the records must be proposed again.
+  bool skipped = false;  // The raft::Guard failed, so the records must be proposed again.
   // Expired keys that the last records of the pass remove before the next request runs.
   std::vector<Removal> removals;
   // The pass's share of the memory budget, in bytes: `taken` from the budget in total, `growth`
@@ -291,8 +290,9 @@ struct Pass {
   };
   Reservation reservation;
   LapTimer timer;
-  // Delays the reply to a write until the clients that it woke are served, so the writer sees their elements gone, as
-  // in Redis. The writer's batch and the woken batches share this pointer; the last owner completes the writer's.
+  // Delays the reply to a write until the blocked clients that it woke are served, so that the writer's next command
+  // sees the popped elements gone, as in Redis. Points to the writer's batch, and is shared by that batch and the woken
+  // ones. Dropping the last reference returns the writer's batch to its session.
   std::shared_ptr<Batch> held_reply;
 
   // --- for the rest of the batch ---
@@ -315,7 +315,7 @@ struct PassOutcome {
   // Reply data that a worker writes after the pass, without holding locks.
   commands::DeferredReply deferred{MayBlock::kYes};
   BatchEnd end = BatchEnd::kDone;
-  PassTimes times;  // `dequeued` is set if the pass is timed or traced, the rest if it is sampled.
+  PassTimes times;  // Complete only if `sampled`; a timed or traced pass sets at least `dequeued`.
 };
 
 // The channel and the node call a batch through its virtual functions. ClientBatch implements them
@@ -373,7 +373,8 @@ class Batch : public runtime::Task, public raft::Proposal, public raft::ReadWait
   commands::Args LoggedArgsOf(const Request& request) const {
     return request.logged_args.empty() ? ArgsOf(request) : commands::Args(request.logged_args);
   }
-  // Returns true if maxmemory applies to the next request. A woken client only moves an element.
+  // Returns true if maxmemory applies to the next request. It does not apply to a woken blocking command, such as
+  // BLMOVE, which only moves an element.
   bool NeedsMemory(const Request& next) const {
     return next.command->Is(commands::kDenyOom) && !next_has_blocked();
   }
@@ -395,7 +396,7 @@ class Batch : public runtime::Task, public raft::Proposal, public raft::ReadWait
   Step MoveToWorker();
   // Ends the pass with records that remove keys.
   Step RemoveFirst(std::vector<Removal> removals);
-  // Ends the pass with a record that changes no key, and so waits for the entries before it.
+  // Ends the pass with a no-op record, so that the next request runs after all earlier entries are applied.
   Step AwaitBarrier() { return RemoveFirst({{.time_only = true}}); }
 
   // Appends a reply from `pass.side` to the replies. The applier calls this once it has answered

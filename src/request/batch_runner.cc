@@ -44,7 +44,8 @@ bool LogsBlockingCommand(const Batch& batch) {
          batch.requests[batch.pass.begin].state != RequestState::kAnswered;
 }
 
-// Returns true if the request changes no key before EXEC, and if TakeBackWatch can undo it.
+// Returns true if the request may run in the same pass after an elided WATCH (batch.h). It must change no key before
+// EXEC, so that TakeBackWatch can undo it.
 bool MayFollowElidedWatch(const SessionState& session, const Request& request) {
   const Command* const command = request.command;
   return command != nullptr && !request.protocol_error &&
@@ -69,8 +70,8 @@ void DecideTracking(SessionState& session, Request& request) {
   request.tracked = session.tracking().Decide(*request.command);
 }
 
-// Handles a deletion of expired keys that a leader change has lost. The read that met the keys
-// proposes it again under the next leader, because it would otherwise return them.
+// Lets a read propose the deletion of its expired keys again, after a leader change has lost the first proposal.
+// Otherwise the read would return those keys. After kFailuresMax losses, the read is refused.
 void RetryExpiry(Batch& batch) {
   constexpr int kFailuresMax = 5;
   if (batch.pass.removals.empty()) return;
@@ -184,7 +185,7 @@ void BatchRunner::RunPass(Batch& batch) {
     if (batch.finished() || IsPassFull(batch, begin_ticks)) break;
     wakes = std::max(wakes, path_.blocking.MayWake(batch, request));
   }
-  trace.End();  // The remaining work serves other batches too.
+  trace.End();  // Writing the log serves other batches too, so it is not traced.
 
   if (!batch.has_pending_writes()) return Complete(batch);
   if (transaction.elided_watch) TakeBackWatch(batch);
@@ -211,7 +212,7 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   if (const auto step = path_.admission.Admit(batch, request)) return *step;
   const Command& command = *request.command;
   if (session.multi.Queues(command)) return path_.transactions.Enqueue(batch, request);
-  // All records of a pass belong to one user, so a login waits for the next pass.
+  // All records of a pass must belong to one ACL user, so commands such as AUTH wait for the next pass.
   if (command.Is(commands::kNoAuth) && batch.has_pending_writes()) return Step::kEndPass;
   session.record->last_command.store(command.id, std::memory_order_relaxed);
   if (!command.Is(commands::kTransaction) || request.is_exec()) DecideTracking(session, request);
@@ -233,7 +234,7 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
     if (const auto step = path_.blocking.AwaitReplicas(batch, request)) return *step;
   }
 
-  // Run it. MIGRATE runs on this node, and logs its deletions itself.
+  // Run the command. MIGRATE is not logged as a write: it runs on this node, and logs its deletions itself.
   if (command.Is(commands::kTransaction)) return path_.transactions.Execute(batch, request);
   if (command.Is(commands::kScript)) return path_.scripts.Execute(batch, request);
   if (command.Is(commands::Special::kOnce)) return ExecuteOnce(batch, request);
@@ -246,7 +247,7 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   return ExecuteLocally(batch, request);
 }
 
-// Logs a write, unless it changes nothing or does not fit.
+// Adds a write to the pass's records, unless it changes nothing, is too large, or exceeds maxmemory.
 Step BatchRunner::ExecuteWrite(Batch& batch, Request& request) {
   // As in Redis, a full server refuses a write even if it would change nothing.
   const bool needs_memory = batch.NeedsMemory(request);
@@ -263,7 +264,7 @@ Step BatchRunner::ExecuteWrite(Batch& batch, Request& request) {
   return batch.LogWrite(request);
 }
 
-// Returns nullopt if the request has no large arguments.
+// Prepares to log the request's large arguments in pieces (upload.h). Returns nullopt if it has none.
 std::optional<Step> BatchRunner::BeginUpload(Batch& batch, const Request& request) {
   if (batch.requests.bytes_held() < kUploadBytesMin) return std::nullopt;
   std::shared_ptr<LargeArgs> large = LargeArgs::Of(*request.command, batch.ArgsOf(request));
@@ -285,8 +286,8 @@ Step BatchRunner::FinishUpload(Batch& batch, Request& request) {
   return batch.LogWrite(request);
 }
 
-// Every ONCE goes through the log, even a retry or a write that changes nothing, because only its
-// log position decides whether the receipt exists.
+// Logs a ONCE call. Even a retry or a write that changes nothing is logged, because only the applier can tell whether
+// the receipt of an earlier attempt exists at that log position.
 Step BatchRunner::ExecuteOnce(Batch& batch, Request& request) {
   const commands::Args args = batch.ArgsOf(request);
   if (const std::string error = commands::OnceError(args); !error.empty())
@@ -341,7 +342,7 @@ void BatchRunner::Advance(Batch& batch) {
 void BatchRunner::RunDeferredReply(Batch& batch) {
   PassOutcome& outcome = batch.outcome;
   if (batch.session().closed()) {
-    // Dropping the parts takes locks, so the session's loop cannot do it.
+    // Drop the unsent reply parts here, on a worker, because that takes locks for which a net loop must not wait.
     outcome.deferred = commands::DeferredReply(MayBlock::kYes);
   } else {
     KIWI_CHECK(path_.reads.WriteDeferred(outcome.deferred, &outcome.replies, kPassReplyBytesMax),
@@ -401,20 +402,21 @@ void BatchRunner::OnSkipped(Batch& batch, uint64_t user_digest) {
   ProposeAgain(batch);
 }
 
-// Proposes a skipped pass again. Its requests stay together, because some have already changed the session. So if one
-// must wait for its slot, all do.
+// Proposes the records of a pass again, after a failed raft::Guard made all nodes skip them. The pass cannot be split,
+// because some of its requests have already changed the session. So if one must wait for its slot, all do.
 void BatchRunner::ProposeAgain(Batch& batch) {
   Pass& pass = batch.pass;
   pass.slots_version = path_.admission.slots_version();
   pass.skipped = false;
   if (MustAwaitSlots(batch)) {
-    // Restart a woken client's command. Waiting here would also hold back the reply to the client that woke it.
+    // A blocking command starts over instead of waiting here, which would hold back the reply to
+    // the client that woke it.
     if (LogsBlockingCommand(batch)) return RunAgain(batch);
     pass.skipped = true;
     return path_.slot_waits.Add(batch);
   }
 
-  // The guard is proposed even if no record remains, so that the applier answers in order.
+  // Propose the raft::Guard even if all records are rejected, because the applier puts the replies in request order.
   batch.BeginRecords(pass.user_digest);
   for (size_t i = pass.begin; i < pass.next; ++i) {
     Request& request = batch.requests[i];
@@ -442,8 +444,8 @@ bool BatchRunner::MustAwaitSlots(const Batch& batch) const {
   return false;
 }
 
-// Rejects a request of a skipped pass and returns true if it has lost its permission or its slot. A slot that was
-// frozen after MustAwaitSlots is not rejected here: the new guard then fails, and the pass is checked again.
+// Rejects a request of a skipped pass, and returns true, if its user has lost the permission or its slot has moved
+// away. If the slot has been frozen since MustAwaitSlots, the request stays, and the pass is skipped once more.
 bool BatchRunner::RejectIfRevoked(Batch& batch, Request& request) {
   const std::string denied = path_.authorizer.Recheck(batch.session(), *request.command,
                                                       batch.ArgsOf(request), request.db);
@@ -495,7 +497,8 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   batch.outcome.times.sampled = false;
   if (!by_storage && (unknown || error == ProposalError::kNotLeader)) RetryExpiry(batch);
 
-  // The write is not retried because its client has left. Close the session, so that its later writes do not run.
+  // The node has not retried the write, because the client has left. Close the session, so that its
+  // later writes do not run either.
   if (error == ProposalError::kNotLeader && !batch.WantsRetry()) batch.session().CloseAfterReply();
   std::string text(ProposalErrorText(error));
   if (path_.gate.barred()) {
@@ -508,8 +511,8 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
     if (request.state == RequestState::kAnswered) {
       batch.AppendEarlyReply(request);
     } else if (unknown && !batch.session().reports_unknown()) {
-      // Clients take an error as proof that nothing happened, but treat a broken connection as an
-      // unknown outcome.
+      // Close the connection instead of replying. Clients take an error as proof that nothing happened, but treat a
+      // broken connection as an unknown outcome.
       path_.recorder.counters().RecordError(text);
       batch.session().CloseAfterReply();
       break;
@@ -518,8 +521,9 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
       path_.recorder.counters().RecordError(text);
     }
   }
-  // If the pass only waited for memory, reject the request that needs it, because that write would fail in the same
-  // way. If the outcome is unknown, as after a leader change, the request tries again instead.
+  // The failed pass may have been only a barrier, logged so that the next request could wait for memory. Reject that
+  // request, because its write would fail in the same way. If the outcome is unknown, as after a leader change, let the
+  // request try again instead.
   if (pass.reservation.awaited && !unknown) {
     pass.encoded.clear();
     path_.recorder.RejectVerbatim(batch, batch.requests[pass.next], text);
@@ -528,7 +532,8 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   CompleteUnlessHeld(batch);
 }
 
-// The held reply is released last, so a woken client is answered before the client that woke it.
+// Returns the batch to its session, unless its reply is held back for clients that it woke (Pass::held_reply). `held`
+// is dropped after Complete, so a woken client is answered before the client that woke it.
 void BatchRunner::CompleteUnlessHeld(Batch& batch) {
   const std::shared_ptr<Batch> held = std::move(batch.pass.held_reply);
   if (held.get() != &batch) Complete(batch);

@@ -23,18 +23,18 @@ class BatchRunner {
   void RunPass(Batch& batch);
   // Writes the next portion of the last pass's deferred replies.
   void RunDeferredReply(Batch& batch);
-  // Admits and proposes the command of a client that the applier has woken. `cause` is the batch that woke it, or null.
-  // The caller keeps `cause`, whose reply is held back until the woken command has finished.
+  // Admits and proposes the command of a blocked client that the applier has woken. `cause` is the batch whose write
+  // woke it, or null. `cause` stays with the caller, but its reply is held back until the woken command has finished.
   void RunWoken(Batch& batch, Batch* cause);
   // Continues after the writes of a pass have been applied, or have failed as a whole.
   void OnApplied(Batch& batch);
   void OnFailed(Batch& batch, raft::ProposalError error);
-  // Continues after all nodes have skipped the pass's records, because its user or the slot states
-  // have changed. It rejects the requests that may no longer run, and proposes the others again.
-  // `user_digest` belongs to the user's current record.
+  // Continues after all nodes have skipped the pass's records, because the session's ACL user or
+  // the slot states have changed. Rejects the requests that may no longer run, and proposes the
+  // others again. `user_digest` is the user's current digest.
   void OnSkipped(Batch& batch, uint64_t user_digest);
 
-  // Returns true if CLIENT PAUSE WRITE holds the batch's next request.
+  // Returns true if the batch's next request may write or publish, so that CLIENT PAUSE WRITE must hold it back.
   bool MayReplicate(const Batch& batch) const;
 
  private:

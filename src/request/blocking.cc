@@ -49,8 +49,8 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
   WaitEnd end = WaitEnd::kNone;
   {
     MutexLock lock(mu_);
-    // A thread that ends a wait sets one of the flags below before it looks for the client in waiters_, so the
-    // signal cannot be missed.
+    // Check whether the wait has already been ended. A thread that ends a wait sets one of these flags before it looks
+    // in waiters_, so either it finds the client there or the flag is seen here.
     if (stopping_) end = WaitEnd::kShutdown;
     const SessionState& session = batch.session();
     if (session.closed() || session.input_ended() || session.record->killed())
@@ -61,7 +61,7 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
       end = WaitEnd::kTimeout;
     }
     if (batch.wait.queue_ != nullptr) {
-      DropIfIdle(EndTurn(batch));  // It found nothing, so the next client would not either.
+      DropIfIdle(EndTurn(batch));  // The key had nothing, so do not wake the next client.
     }
     if (end == WaitEnd::kNone) {
       if (batch.wait.place_ == 0) batch.wait.place_ = ++last_place_;
@@ -247,7 +247,8 @@ void BlockedClients::Wake(BlockedQueue& queue) {
   woken_.store(true, std::memory_order_relaxed);
 }
 
-// The stripe locks order this call with Add, so a client that has found the key empty cannot miss the change.
+// Wakes the queues of the changed key. This runs under the key's stripe lock, as Add does, so a client that has found
+// the key empty cannot miss the change.
 void BlockedClients::OnKeyChanged(const keyspace::KeyChange& change) {
   if (count_.load(std::memory_order_relaxed) == 0) return;
   MutexLock lock(mu_);
@@ -462,7 +463,7 @@ void ReplicaWaits::Thread() {
 
 namespace {
 
-// A handover takes milliseconds. This limit also outlasts an election in one of the two shards.
+// A slot handover normally takes milliseconds. The limit is high enough to cover an election in either shard.
 constexpr int64_t kSlotWaitNsMax = 5'000'000'000;
 
 }  // namespace
@@ -481,7 +482,7 @@ void SlotWaits::Add(Batch& batch) {
       return;
     }
   }
-  GiveUp(batch);  // If the states have changed, the batch simply runs again.
+  GiveUp(batch);  // Has no lasting effect if the slot states have already changed.
 }
 
 void SlotWaits::ResumeAll() {
@@ -569,8 +570,8 @@ Found FindResult(const Batch& batch, const Request& request, const keyspace::Db&
   return Found::kNothing;
 }
 
-// Returns why the wait has ended, or kNone. BlockedClients ends only the waits that it holds, so this also checks for
-// the disconnect or timeout of a woken client whose pop was lost in a leader change.
+// Returns why the wait has ended, or kNone. Also checks for a disconnect or a timeout itself, because BlockedClients no
+// longer watches a client that it has woken, and that client's pop may have been lost in a leader change.
 WaitEnd EndOfWait(const Batch& batch, const Request& request, int64_t now_ns) {
   const BlockedWait& wait = batch.wait;
   if (batch.session().closed()) return WaitEnd::kClosed;
@@ -581,7 +582,7 @@ WaitEnd EndOfWait(const Batch& batch, const Request& request, int64_t now_ns) {
   return attempted && overdue ? WaitEnd::kTimeout : WaitEnd::kNone;
 }
 
-// Returns false for the commands of types that no client can wait for.
+// Returns false for commands on strings, sets, hashes and other types that no blocking command waits for.
 bool MayUseAwaitedTypes(const Command& command) {
   const Group group = command.spec->group;
   return group != Group::kString && group != Group::kSet && group != Group::kHash &&
@@ -634,8 +635,8 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
     batch.wait = {};
     batch.wait.request = batch.pass.next;
     batch.wait.deadline_ns = DeadlineNs(*timeout_ms);
-    session.record
-        ->TakeUnblocked();  // Forget a CLIENT UNBLOCK that came too late for the previous wait.
+    // Forget a CLIENT UNBLOCK that came too late for the previous wait.
+    session.record->TakeUnblocked();
   }
   if (const WaitEnd end = EndOfWait(batch, request, clock_->MonotonicNs()); end != WaitEnd::kNone)
     return AnswerEndedWait(batch, request, end);
@@ -647,7 +648,7 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
                                   keyspace::LockMode::kSharedBriefly, ThreadMayBlock());
   if (!lock.held()) return batch.MoveToWorker();
   if (reads_->SlotsChanged(batch)) return Step::kEndPass;
-  // A client that has waited gets here before admission. If its slot has moved away, let admission redirect it.
+  // A resumed client gets here before Admission::Admit. If its slot has moved away, go on, so that Admit redirects it.
   const keyspace::SlotState slot = StateOfSlot(keyspace_->slots(), *request.command, args);
   if (slot == keyspace::SlotState::kForeign) return std::nullopt;
   const keyspace::Db db(*keyspace_, request.db, reads_->Now(&due));
@@ -664,7 +665,8 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
     return reads_->ExpireFirst(batch, request, due);
   }
   request.expiry_proposed = false;
-  // A monitor sees the command before any INFO that counts its client as blocked.
+  // Show the command to MONITOR before SetBlocked, so that it appears before any INFO that counts
+  // the client as blocked.
   if (!ready && !batch.wait.waited()) recorder_->Show(batch, Call::Of(batch, request));
   session.SetBlocked(!ready);
   // Set the alarm even if the command is ready, because it must wait after all if it finds nothing when applied.
@@ -774,7 +776,7 @@ BlockingController::Wakes BlockingController::MayWake(const Command& command, Ar
   return command.Is(commands::kAllStripes) ? Wakes::kByUnnamedKey : Wakes::kNobody;
 }
 
-// Further pushes stay in the pass, so that a pipeline of them needs only one sync.
+// Commands such as LPUSH never end the pass, so that a pipeline of them needs only one disk sync.
 bool BlockingController::MaySeeElements(const Batch& batch, const Request& request,
                                         Wakes wakes) const {
   if (wakes == Wakes::kNobody || request.command == nullptr || IsPush(*request.command))
@@ -783,7 +785,8 @@ bool BlockingController::MaySeeElements(const Batch& batch, const Request& reque
          NamesAwaitedKey(*request.command, batch.ArgsOf(request));
 }
 
-// Returns true if a client waits for one of the call's keys, in any database, because MOVE and COPY write to another.
+// Returns true if a client waits for one of the call's keys. Checks all databases, because MOVE and
+// COPY can write to another one.
 bool BlockingController::NamesAwaitedKey(const Command& command, Args args) const {
   return std::ranges::any_of(KeyPositions(command, args),
                              [&](size_t i) { return blocked_->WaitsFor(args[i]); });

@@ -55,7 +55,7 @@ struct BlockedQueue {
   std::map<uint64_t, uint64_t> clients;  // Client ids by position.
   size_t in_flight = 0;                  // Woken clients whose commands are in flight.
   size_t servable = 0;                   // How many clients the key can serve since it changed.
-  uint64_t version = 0;                  // Blocking::version at that change.
+  uint64_t version = 0;                  // Blocking::version of the key when last seen.
   bool recheck = false;                  // All clients must check the key again themselves.
   bool woken = false;                    // The next TakeServable will visit the queue.
 };
@@ -67,9 +67,9 @@ class BlockedClients final : public keyspace::ChangeListener {
   BlockedClients(Clock* clock, Dispatcher* dispatcher);
   ~BlockedClients() override;  // Calls Stop().
 
-  // Blocks the batch's next command and takes ownership of `batch`. `db` is the database in which the command found
-  // nothing, and the caller still holds the command's stripes. `db` is null if a woken command found nothing when it
-  // was applied, and now waits again.
+  // Blocks the batch's next command and takes ownership of `batch`. If `db` is set, the command has just found nothing
+  // in it, and the caller still holds the command's stripes. Pass null if a woken command found nothing when it was
+  // applied, and now waits again.
   void Add(Batch& batch, const keyspace::Db* db = nullptr) KIWI_EXCLUDES(mu_);
   // Resumes the client's batch with `end` as BlockedWait::end(). Does nothing if the client does
   // not wait.
@@ -135,9 +135,9 @@ class BlockedClients final : public keyspace::ChangeListener {
   void DropIfIdle(BlockedQueue& queue) KIWI_REQUIRES(mu_);
   void Wake(BlockedQueue& queue) KIWI_REQUIRES(mu_);
   Batch* Take(uint64_t client_id) KIWI_REQUIRES(mu_);
-  // Returns the batch of the first client, or null. Clients ahead of it whose connections are
-  // closing move to `killed`, and the caller must resume them. The queue must be woken or have a
-  // command in flight, so that it is not dropped.
+  // Returns the batch of the queue's first client that is not being killed, or null. Killed clients ahead of it move to
+  // `killed`, and the caller must resume them. The queue must have `woken` or `in_flight` set, because it would
+  // otherwise be freed with its last client.
   Batch* First(BlockedQueue& queue, std::vector<Batch*>* killed) KIWI_REQUIRES(mu_);
   void Thread();
 
@@ -286,21 +286,22 @@ class BlockingController {
         recorder_(recorder),
         clock_(clock) {}
 
-  // Both return nullopt if the command can run now. kBlocked transfers ownership of `batch`.
+  // These methods make the command wait for its keys, or for other nodes. They return nullopt if it can run now.
+  // Step::kBlocked transfers ownership of `batch`.
   std::optional<Step> AwaitKeys(Batch& batch, Request& request);
   std::optional<Step> AwaitReplicas(Batch& batch, Request& request);
 
   // Handles the reply of a blocking command that was applied. Returns true if the command must wait again.
   bool FinishAttempt(Batch& batch, std::string_view reply);
-  // Blocks a command that found nothing again, at its old position. Transfers ownership of `batch`.
+  // Returns a woken client that found nothing to its old position in the queue. Transfers ownership of `batch`.
   void WaitAgain(Batch& batch);
   // Ends the wait of a request that has taken no element. If it had been woken, the next client is woken instead.
   void EndWait(Batch& batch);
 
   // Returns how the write that the request has added to the pass may wake a client.
   Wakes MayWake(const Batch& batch, const Request& request) const;
-  // Returns true if the request could see an element that a woken client is about to take.
-  // `wakes` is the highest result of MayWake in the pass.
+  // Returns true if the request must wait for the next pass, because it could see an element that a client woken by
+  // this pass is about to take. `wakes` is the highest result of MayWake in the pass.
   bool MaySeeElements(const Batch& batch, const Request& request, Wakes wakes) const;
 
  private:

@@ -137,7 +137,7 @@ void BreakerWatch::End(WatchedBatch& batch, BatchEnd end, int64_t now_ns) {
 }
 
 void BreakerWatch::Sweep(int64_t now_ns) {
-  // Start with Low: if two levels fail after a stall, the lower one must open first.
+  // Start with the lowest priority. If two levels fail after a stall, the lower one must open first.
   for (size_t l = runtime::kPriorityCount; l-- > 0;) {
     const auto level = static_cast<runtime::Priority>(l);
     const int64_t timeout_ns = breaker_->timeout_ns(level);

@@ -62,8 +62,8 @@ class Breaker {
     return queue_deadline_ns_[static_cast<size_t>(level)].load(std::memory_order_relaxed);
   }
 
-  // Call this while the node knows no leader. An election delays batches without any overload, so
-  // their timeouts do not count.
+  // Call this while the node knows no leader. Batches that time out meanwhile do not count as failures, because an
+  // election delays them without any overload.
   void NoteLeaderless(int64_t now_ns) { leaderless_ns_.store(now_ns, std::memory_order_relaxed); }
   bool WasLeaderlessSince(int64_t since_ns) const {
     return leaderless_ns_.load(std::memory_order_relaxed) > since_ns;
@@ -105,9 +105,9 @@ class Breaker {
 
 // --- outcomes of one loop ---
 //
-// Counts successful and failed batches of one loop for the circuit breaker. While a disk stalls, no
-// batch ends. So a batch fails as soon as it exceeds its level's timeout, and its end is not
-// counted again.
+// BreakerWatch counts the successful and failed batches of one net loop for the circuit breaker. A
+// batch counts as failed as soon as it exceeds its priority's timeout, because no batch would end
+// while a disk stalls. Its later end is then ignored.
 //
 // Watching a batch costs one list insertion and one addition. Sweep passes the counts to the
 // breaker.

@@ -52,7 +52,8 @@ class CallAuditor {
   // the applier has run it as a write. `nested` holds the commands that its script has called.
   void OnFinished(const SessionState& session, const Call& call, std::string_view error,
                   uint64_t log_index, std::vector<acl::AuditCall> nested) const;
-  // Appends a command that a script has called to `nested`. Beyond a limit, similar calls are merged.
+  // Appends a command that a script has called to `nested`. Once that is long, calls with the same
+  // command and result are merged.
   void OnNested(const commands::ScriptCommand& command, std::vector<acl::AuditCall>* nested) const;
   // Records a call that does not run. Ignores NOPERM, which OnDenied records.
   void OnRefused(const SessionState& session, const Call& call, std::string_view error) const;
@@ -138,8 +139,8 @@ class CommandRecorder {
   std::atomic<int64_t> large_reply_bytes_{std::numeric_limits<int64_t>::max()};
 };
 
-// Surrounds one attempt to run a call, in any context. An attempt that ends without Finish is not
-// reported, so it may be repeated.
+// Reports one call to the CommandRecorder. Create a Scope before running the call, and call Finish afterwards. Without
+// Finish the call is not reported, so it may be run again.
 class CommandRecorder::Scope {
  public:
   // The call will append its reply to `replies`.

@@ -30,7 +30,7 @@ void Pauses::End(int64_t since_ns, int64_t now_ns) {
   }
 }
 
-// The two counters are not updated atomically together, so the result is clamped at 0.
+// now_ and began_us_ are not updated together atomically, so the difference can be negative and is clamped at 0.
 int64_t Pauses::current_us(int64_t now_ns) const {
   const auto count = static_cast<int64_t>(now_.load(kRelaxed));
   return std::max<int64_t>(0, count * (now_ns / 1000) - began_us_.load(kRelaxed));
@@ -137,7 +137,7 @@ int64_t LoopState::TakeDelayUs() {
 // --- the dispatcher ---
 
 SubmitResult Dispatcher::Submit(Batch& batch) {
-  // A batch with deferred replies was admitted earlier, and still counts as in flight.
+  // A batch that only continues its deferred replies is still counted in under_way_, and needs no further checks.
   if (batch.outcome.deferred.pending()) {
     Resume(batch);
     return {};
@@ -151,7 +151,8 @@ SubmitResult Dispatcher::Submit(Batch& batch) {
     PushWithoutWaiting(batch, affinity);
     return {};
   }
-  // Queue a slow batch behind the pending fast ones. Those wait for the loop, so a worker would overtake them.
+  // Queue a slow batch behind the pending fast ones. They run only at the end of the loop's iteration, so an idle
+  // worker would otherwise run the slow batch first.
   if (affinity == Affinity::kWorkerOnly && channel_.TryPushBehindFast(&batch, batch.priority()))
     return {};
   return {.ticket = channel_.Push(&batch, batch.priority(), affinity)};
@@ -168,7 +169,7 @@ void Dispatcher::PushWithoutWaiting(Batch& batch, Affinity affinity) {
   channel_.Push(&batch, Priority::kCritical, affinity);
 }
 
-// The loop answers refused requests itself, so they wait neither for a worker nor for a full level.
+// Lets the circuit breaker decide whether the batch is admitted, refused, or run as a probe.
 void Dispatcher::AskBreaker(Batch& batch) {
   const auto admission =
       breaker_.Admit(batch.priority(), batch.submission.judged, batch.submission.since_ns);
@@ -201,7 +202,8 @@ void Dispatcher::Pause(PauseMode mode, int64_t until_ms) {
   pause_until_ms_ = std::max(pause_until_ms_.load(), until_ms);
 }
 
-// A request that has already waited is not held, so that it can time out. BlockingController keeps it from writing.
+// A command that has already blocked is not held back, so that it can still time out during the pause.
+// BlockingController::AwaitKeys keeps it from writing.
 bool Dispatcher::Holds(const Batch& batch) const {
   return paused() && !batch.next_has_blocked() && !batch.pass.awaited_replicas &&
          (pause_all_.load(std::memory_order_relaxed) || batch.MayReplicate());

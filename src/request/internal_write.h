@@ -47,14 +47,15 @@ class ClientWriteScope {
   void NoteUnknownOutcome() { outcome_unknown_ = true; }
   bool outcome_unknown() const { return outcome_unknown_; }
 
-  // Returns the view that takes changes of users, functions and settings, or null without shards.
+  // Returns the interface through which a sharded cluster changes users, functions and settings, or
+  // null without shards.
   commands::SharedView* shared() const {
     return shared_ != nullptr && shared_->active() ? shared_ : nullptr;
   }
   void NoteSharedChange(std::string incomplete) { incomplete_ = std::move(incomplete); }
   bool made_shared_change() const { return incomplete_.has_value(); }
-  // Returns SharedOutcome::incomplete of the last shared change. The handler sees that change
-  // succeed, so that it undoes nothing, and its reply is replaced afterwards.
+  // Returns the error text if the last change through shared() has not reached all shards, or else an empty string. The
+  // command's handler is told that the change succeeded, so that it undoes nothing. This error then replaces its reply.
   std::string incomplete() const { return incomplete_.value_or(""); }
 
  private:
@@ -102,12 +103,12 @@ class InternalWrite final : public raft::Proposal {
   // after a series of calls.
   static void ProposeBulk(raft::Node& node, runtime::Priority priority, uint64_t growth,
                           std::vector<std::string> args, Done done);
-  // Proposes a write with a guard that demands `*user_digest` of the client's user. If the guard
-  // fails, `*user_digest` is set to the user's current digest. Otherwise the write reports its log
-  // index to `client`. Both pointers must stay valid until `done` is called.
+  // Proposes a write that is skipped unless the client's ACL user still has the digest `*user_digest`. If it is
+  // skipped, `*user_digest` is set to the current digest. Otherwise the write reports its log index to `client`. Both
+  // pointers must stay valid until `done` is called.
   static void ProposeGuarded(raft::Node& node, int db, const std::vector<std::string>& args,
                              ClientWriteScope* client, uint64_t* user_digest, Done done);
-  // Proposes a write for a client of another node, with a guard that demands `user_digest`.
+  // Proposes a write for a client of another node. It is skipped unless `user` still has the digest `user_digest`.
   static void ProposeForUser(raft::Node& node, const std::vector<std::string>& args,
                              const std::string& user, uint64_t user_digest, Done done);
 

@@ -1,10 +1,10 @@
 // Applies maxmemory to a command, a script or a transaction before it is logged. Apply never
 // refuses a write for memory, because all nodes and every replay must get the same result.
 //
-// Without eviction, a write reserves the most that it can add. A cache reserves and evicts only for
-// the bytes of the arguments, because the upper bound can be far too high. A write may then
-// overshoot the limit, and eviction catches up. Once the writes in flight could together overshoot
-// by as much as maxmemory, further such writes wait.
+// Without eviction, a write reserves an upper bound of the memory that it adds. With eviction, it
+// reserves and evicts only for the bytes of its arguments, because the bound can be far too high. A
+// write may then overshoot the limit, and eviction catches up. Once the writes in flight could
+// together overshoot by as much as maxmemory, further such writes wait.
 #pragma once
 
 #include <algorithm>
@@ -52,8 +52,8 @@ class MemoryBudget {
   bool FitsAlone(uint64_t limit, uint64_t bytes) const {
     return MissingBeside(limit, bytes, 0) == 0;
   }
-  // Freeing announces evictions that will free `bytes`, so that writes can already use that memory.
-  // Call Freed with the same number once the evictions are applied or have failed.
+  // Call Freeing when evictions of `bytes` are proposed, so that writes can already use that memory. Call Freed with
+  // the same number once the evictions are applied or have failed.
   void Freeing(uint64_t bytes) { freeing_.fetch_add(bytes, std::memory_order_relaxed); }
   void Freed(uint64_t bytes) { freeing_.fetch_sub(bytes, std::memory_order_relaxed); }
   // Records how much memory is free. Call this several times a second, so that Take need not sum up the keyspace's
@@ -95,11 +95,11 @@ class Evictor {
 
   // Returns false if the policy is noeviction or maxmemory is 0.
   bool enabled() const;
-  // Both return false unless the evictor is enabled.
+  // Return true if memory use is above maxmemory, or close to it. Both return false unless the evictor is enabled.
   bool OverLimit() const;
   bool NearLimit() const;
-  // Makes room for a write that adds `bytes`. If the data are far above the limit, it stops soon
-  // after it has freed `bytes`.
+  // Evicts keys to make room for a write that adds `bytes`. If the data are far above the limit, it frees little more
+  // than `bytes`, and leaves the excess to EvictAhead.
   Outcome EvictFor(uint64_t bytes);
   // Evicts for about a millisecond, towards a mark below maxmemory. `expired_bytes` are already
   // being freed by expiry. `on_reply` gets the result of each record, on the thread that applies or
@@ -191,7 +191,8 @@ class MemoryLimiter {
   uint64_t RequiredBytes(const Growth& growth) const;
   // A write that can add more than this would exceed the limit even on an empty server.
   uint64_t GrowthBytesMax() const { return std::max<uint64_t>(limit_bytes(), kSmallWriteBytes); }
-  // `paid` means that keys were evicted for this very write, so the limit does not apply.
+  // Returns false if the growth does not fit. `paid` skips the maxmemory check, as keys were just
+  // evicted for this write.
   bool TryReserve(Batch& batch, const Growth& growth, bool paid = false);
   bool IsBelowCeiling();
   std::optional<Step> EvictOrWait(Batch& batch, Request& request, const Growth& growth);

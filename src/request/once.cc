@@ -20,7 +20,7 @@
 namespace kiwi::commands {
 namespace {
 
-// No UTF-8 text begins with these bytes.
+// The prefix of every ONCE receipt. No UTF-8 text begins with it, so ordinary strings are not mistaken for receipts.
 constexpr std::string_view kReceiptMagic = "\xffonce1";
 constexpr size_t kFingerprintBytes = 20;
 constexpr size_t kReceiptReplyBytesMax = 64 << 10;
@@ -59,7 +59,7 @@ bool FindLoggedOnceKeys(Args args, std::vector<int>* positions) {
   return true;
 }
 
-// The size of the reply is unknown in advance, so a long one may exceed the estimate.
+// Estimates the memory of the inner call and its receipt. The reply stored in the receipt is unknown and not counted.
 uint64_t OnceGrowth(Args args, const keyspace::Db* db) {
   const uint64_t receipt = GrowthOfArgs(args.first(kOnceArgs));
   const std::optional<InnerCall> inner = FindWrappable(args.subspan(kOnceArgs));
@@ -74,7 +74,7 @@ std::string_view OnceClusterModeError(Args args) {
 
 // --- apply ---
 
-// Clients can write any value to a receipt's key, so nothing in it is trusted.
+// Answers a retry with the reply stored in its receipt. Validates everything, because clients can write to that key.
 void ReplyFromReceipt(Context& ctx, const keyspace::Object& object, const LoggedOnce& logged) {
   constexpr std::string_view kNoReceipt = "ERR the receipt key of ONCE holds no valid receipt";
   if (!IsReceipt(object)) return ctx.reply.Error(kNoReceipt);

@@ -26,7 +26,8 @@ using protocol::ReplyWriter;
 
 namespace {
 
-// After writes have disturbed this many attempts, a read holds its stripes until it is complete.
+// A large reply is normally written without locks, and starts over if a write interferes. After this many attempts, the
+// read holds its stripes until the reply is complete.
 constexpr int kDeferredAttemptsMax = 2;
 
 thread_local Random t_random{EntropySeed()};
@@ -44,8 +45,8 @@ Step ReadPath::Execute(Batch& batch, Request& request) {
   const bool fast = !scans && IsFast(command, call.args);
 
   if (batch.has_pending_writes()) {
-    // The request must see the pending writes, so the applier would run it, which is allowed only for short requests.
-    // Values may grow until then, so commands that read several keys do not count as short.
+    // To see the pending writes, the request must run in the applier or in the next pass. Only short requests may delay
+    // the applier. A read of several keys never counts as short, because their values may grow until it runs.
     const bool reads_one_key = command.Is(commands::kReadOnly) &&
                                !command.Is(commands::kBlocking) &&
                                (command.spec->keys.last == 1 || call.args.size() == 2) &&
@@ -117,7 +118,7 @@ std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
     return std::nullopt;
   }
   if (batch.pass.read_grant < ReadGrant::kQuorum && !node_->ReadAllowed()) return std::nullopt;
-  // If users have changed since admission, log the write, so that its guard checks the user.
+  // If ACL users have changed since admission, log the write anyway, so that its raft::Guard checks the user.
   if (!batch.session().login.is_current()) return std::nullopt;
   if (CurrentLoop() != nullptr && !IsShort(batch, request)) return batch.MoveToWorker();
 
@@ -270,17 +271,17 @@ AccessContext ReadPath::Now(keyspace::DueKeys* due) const {
           .due = due};
 }
 
-// A key that expired after the last entry must be deleted before a client sees it gone, or it could
-// come back after a failover. As in Redis, a read also deletes the keys that CLIENT PAUSE has left.
+// A key that expired after the last log entry must be deleted before a client sees it gone, or it could come back after
+// a failover. Keys that expired during a CLIENT PAUSE are deleted by the next read after it, as in Redis.
 bool ReadPath::MustExpireFirst(const Batch& batch, const Request& request,
                                const keyspace::DueKeys& due) const {
   return MayExpire(batch, request, due) &&
          (due.any() || (expired_left_.load(std::memory_order_relaxed) && !dispatcher_->paused()));
 }
 
-// A read waits only once, or keys that keep expiring could delay it forever. While the log takes no
-// writes, the replicated clock stands still and the keys stay readable. Weak reads need no leader,
-// so they do not wait either.
+// A read waits for deletions only once, because keys that keep expiring could otherwise delay it forever. It does not
+// wait while the log has failed: the replicated clock then stands still, and the keys stay readable. Nor does a read
+// that accepts stale data wait, because it must work without a leader.
 bool ReadPath::MayExpire(const Batch& batch, const Request& request,
                          const keyspace::DueKeys& due) const {
   return !due.expired().empty() && !request.expiry_proposed && !node_->storage_failed() &&
@@ -317,7 +318,7 @@ class ReadBarrier final : private raft::ReadWaiter {
         if (!answered_) changed_.WaitFor(mu_, std::chrono::milliseconds(1));
         if (answered_) return ready_;
       }
-      node.ApplyCommitted(MayBlock::kYes);  // This may be the only worker.
+      node.ApplyCommitted(MayBlock::kYes);  // There may be no other worker to apply the entries.
     }
   }
 

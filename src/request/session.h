@@ -1,7 +1,7 @@
 // A session serves one client connection. It parses the input into a batch, submits the batch to
 // the dispatcher, and sends the replies when the batch returns.
 //
-// The cycle is OnInput, Pump, Submit, and then RunOnLoop, which sends the replies and pumps again.
+// A batch goes through OnInput, Pump, Submit and then RunOnLoop, which sends the replies and calls Pump again.
 // While the batch is in flight, the session only buffers input, and SessionState belongs to the
 // batch's owner (batch.h). So a close or a move to another loop must wait until the batch is back.
 #pragma once
@@ -118,7 +118,7 @@ class Session final : public net::Connection::Handler,
   bool in_flight_ = false;  // The batch is queued or executing.
   bool paused_ = false;     // CLIENT PAUSE holds the batch back.
   LoopState::WaitTicket pause_ticket_;
-  runtime::WaitTicket room_ticket_ = runtime::kDidNotWait;  // The current pass's wait for room.
+  runtime::WaitTicket room_ticket_ = runtime::kDidNotWait;  // Set if the pass found its queue full.
   bool move_wanted_ = false;  // The session moves to another loop after the pass.
   bool moving_ = false;       // The session is between two loops, and registered with neither.
   bool holds_loop_ = false;   // The closed session keeps its loop alive until the batch returns.

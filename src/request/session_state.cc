@@ -42,7 +42,7 @@ void Login::Confirm() {
   SetUser(user_, user_as_of_);
 }
 
-// Only AUTHs inside one transaction can arrive while a delay is pending. They all fail, even with the right password.
+// A login during a pending delay fails even with the right password. Only AUTHs inside one transaction can do that.
 bool Login::Throttle(bool right) {
   const bool accepted = right && !delayed();
   const int64_t now_ms = SystemClock().MonotonicNs() / 1'000'000;
@@ -65,7 +65,7 @@ void Login::ByPassword(acl::AclUserRef user, std::string_view password, bool in_
   SetUser(std::move(user), user_as_of_);
 }
 
-// `as_of` is the version of the users before the lookup, so that a concurrent change is noticed.
+// `as_of` is AclUsers::version() from before `user` was looked up, so that a concurrent change is noticed later.
 void Login::SetUser(acl::AclUserRef user, uint64_t as_of) {
   if (user_ == nullptr || user_->name != user->name) record_.SetUser(user->name);
   user_ = std::move(user);
@@ -96,7 +96,8 @@ bool Login::IsAcceptedBy(const acl::AclUser& current) const {
   return method_ == acl::LoginMethod::kNone || current.Accepts(password_hash_);
 }
 
-// The commands of a transaction run with the permissions of the user who sent EXEC.
+// Names the user who sent EXEC even after an AUTH inside it, because the whole transaction runs
+// with that user's rights.
 acl::AuditClient Login::Audited() const {
   acl::AuditClient client{
       .id = record_.id, .address = record_.endpoint.address, .user = std::nullopt};

@@ -75,17 +75,17 @@ class Login {
   bool unrestricted() const { return unrestricted_as_of_ == services_.users->version(); }
   // Returns true if no user has changed since Refresh.
   bool is_current() const { return user_as_of_ == services_.users->version(); }
-  // Returns true while the login rests on users that may be stale.
+  // Returns true until the login has been checked against ACL users that are known to be current.
   bool provisional() const { return provisional_; }
   // Returns the index of the user's priority table, to be passed to ClientSettings::DefaultPriority.
   size_t priority_table() const { return priority_table_; }
-  // Returns who is responsible for the current command. The views last until the user changes.
+  // Returns the client and user under which the current command is audited. The views last until the user changes.
   acl::AuditClient Audited() const;
 
   // Looks the user up again if users have changed. Returns false if the user was deleted, or no
   // longer accepts a provisional login.
   bool Refresh();
-  // Ends the provisional state. Call this once the node has all changes of users acknowledged before the login.
+  // Ends the provisional state. Call this once the node has applied all ACL changes acknowledged before the login.
   void Confirm();
 
   // Logs in as `user`, whose password the caller has checked. After an AUTH inside EXEC, Audited names the old user

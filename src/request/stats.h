@@ -28,7 +28,7 @@ namespace kiwi::request {
 
 // --- counters by hash slot, for CLUSTER SLOT-STATS ---
 
-// The commands that this node has run for its clients on one hash slot.
+// The CPU time and traffic of the commands that this node has run for its clients on one hash slot.
 struct SlotTraffic {
   uint64_t cpu_ns = 0;
   uint64_t bytes_in = 0;

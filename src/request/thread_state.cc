@@ -42,7 +42,7 @@ HoldingStripes::~HoldingStripes() { t_holds_stripes = held_before_; }
 
 namespace {
 
-// The long read continues after this many tasks, so that it cannot starve.
+// RunMoreUrgent returns after this many tasks, so that the long read that it interrupts cannot starve.
 constexpr int kTasksBetweenSteps = 4;
 
 thread_local Priority t_level = Priority::kCritical;

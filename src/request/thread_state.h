@@ -58,8 +58,8 @@ class RunningAt {
   const runtime::Priority before_;
 };
 
-// Runs a few queued tasks whose priority is above the thread's. Call this between two steps, while
-// holding no lock.
+// Runs a few queued tasks whose priority is above the thread's. Call this between two steps of a
+// long read, while holding no lock.
 void RunMoreUrgent(runtime::PriorityChannel& channel);
 
 }  // namespace kiwi::request

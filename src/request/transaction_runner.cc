@@ -149,7 +149,8 @@ Step TransactionRunner::RunReadOnly(Batch& batch, Request& request) {
   if (!lock.held()) return batch.MoveToWorker();
   if (reads_->SlotsChanged(batch)) return Step::kEndPass;
 
-  // Commands such as PUBLISH cannot be repeated, so expired keys are looked for in advance.
+  // Look for expired keys before running anything. Deleting them repeats the request, and commands
+  // such as PUBLISH must not run twice.
   keyspace::DueKeys due = reads_->NewDueKeys();
   const AccessContext access = reads_->Now(&due);
   queued.NoteExpired(*keyspace_, access);
@@ -165,7 +166,7 @@ Step TransactionRunner::Log(Batch& batch, Request& request) {
   request.transaction->AppendRecord(batch.NextRecord());
   batch.pass.slow |= request.transaction->slow();
   batch.LeaveToApplier(request, RequestState::kExec);
-  // Commands such as SELECT change the session, and later requests depend on that.
+  // End the pass if a command such as SELECT may change the session, because later requests must see that change.
   const bool changes_session =
       std::ranges::any_of(request.transaction->queue.commands(), [](const auto& queued) {
         return !queued.command->Is(commands::kWrite | commands::kReadOnly);
@@ -223,7 +224,7 @@ void TransactionRunner::RunCommands(Batch& batch, const Request& exec, const Acc
   for (const QueuedCommands::Queued& queued : queue.commands()) {
     const std::vector<std::string_view> args = queued.Args();
     const Call call{*queued.command, args, queued.db, exec.tracked};
-    // A deferred scan of all keys might have to be repeated, which a transaction cannot do.
+    // Commands that scan all keys reply at once. A deferred scan may have to start over, which a transaction cannot do.
     auto* const deferred =
         call.command.Is(commands::kAllStripes) ? nullptr : &batch.outcome.deferred;
     reply.set_resp_version(session.resp_version());

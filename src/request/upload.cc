@@ -238,7 +238,7 @@ void Upload::OnReply(const Piece& piece, const WriteResult& result) {
   Advance();
 }
 
-// A piece's reply is the number of the argument's bytes that the keyspace holds.
+// Handles the result of one piece. Its reply is the number of the argument's bytes that the keyspace holds so far.
 void Upload::NoteReply(const Piece& piece, const WriteResult& result) {
   if (!result.ok()) {
     const bool lost = result.status().code() == StatusCode::kNoQuorum;
@@ -253,7 +253,7 @@ void Upload::NoteReply(const Piece& piece, const WriteResult& result) {
     GiveBackInput();
   }
   if (held >= piece.end) return;
-  // An earlier piece was lost, or the whole upload.
+  // The piece was not appended, because an earlier one was lost. Retry, unless the whole upload was lost.
   if (held < held_ || !Repeat()) args_.error = commands::kUploadLostError;
 }
 
@@ -262,7 +262,7 @@ bool Upload::Repeat() {
   return repeats_ = true;
 }
 
-// Returns uploaded bytes to the memory budget, because the keyspace counts them now.
+// Releases the memory reservation for bytes that were uploaded, because the keyspace's usage includes them now.
 void Upload::ReleaseMemory(uint64_t bytes) {
   Pass::Reservation& reservation = batch_.pass.reservation;
   bytes = std::min(bytes, reservation.taken);
@@ -270,7 +270,8 @@ void Upload::ReleaseMemory(uint64_t bytes) {
   budget_.Return(bytes);
 }
 
-// Returns the input's uploaded pages to the system. The first page stays, because the command logs show its start.
+// Frees the pages of the client's input that have been uploaded. The argument's first page stays, because the command
+// logs show its first bytes.
 void Upload::GiveBackInput() {
   if (args_.keeps_input) return;
   const auto begin = reinterpret_cast<uintptr_t>(args_.arguments[argument_].bytes.data());

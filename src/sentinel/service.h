@@ -34,7 +34,7 @@ struct SentinelIdentity {
   LoginThrottle* logins = nullptr;
 };
 
-// Only the thread of the connection's loop uses a session.
+// One client of the Sentinel port. Only the thread of the connection's net loop may use it.
 class SentinelSession final : public net::Connection::Handler, private commands::Handshake {
  public:
   // Becomes the handler of `connection`. `identity` must outlive the session. `on_closed` is the
@@ -50,7 +50,7 @@ class SentinelSession final : public net::Connection::Handler, private commands:
   void OnInput(net::Connection& connection) override;
   void OnDrained(net::Connection& connection) override;
   void OnEndOfInput(net::Connection& connection) override { connection.CloseAfterFlush(); }
-  void OnMoveWanted(net::Connection&, net::Loop&) override {}  // The first loop never ends.
+  void OnMoveWanted(net::Connection&, net::Loop&) override {}  // Its loop is never removed.
   void OnClosed(net::Connection& connection, const Status& reason) override;
 
  private:
@@ -104,7 +104,8 @@ class SentinelSession final : public net::Connection::Handler, private commands:
   Names patterns_;
 };
 
-// Only the first net loop calls the methods. The service must outlive that loop's connections.
+// Owns the sessions of the Sentinel port. Only the first net loop may call the methods. The service must outlive that
+// loop's connections.
 class SentinelService {
  public:
   // An empty `password` lets every client in. `describe` must not block. `audit` must outlive the service.

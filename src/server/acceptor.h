@@ -47,7 +47,7 @@ config::Rows AcceptorRows(AcceptorOptions& o);
 // Owns the TCP ports, which may change while the server runs, and the unix socket. The class is thread-safe.
 class ClientPorts {
  public:
-  // Clients of the unix socket count as kPlain.
+  // Receives each accepted socket. Clients of the unix socket count as kPlain.
   using Accept = std::function<void(PortKind kind, int fd)>;
 
   // Accepts on `loop`, which must outlive this object. The port in `options` is not used. While `accepts`
@@ -116,7 +116,7 @@ class Acceptor {
  private:
   // Counts a new client, or closes `fd` and returns false if there are too many.
   bool Admit(int fd, bool tls);
-  // Returns null, and no longer counts the client, if the loop cannot poll the socket.
+  // Creates the socket's connection on `loop`. If that fails, returns null and undoes the count of Admit.
   net::Connection* Connect(net::Loop& loop, const net::Socket& socket);
   void Accept(PortKind kind, int fd);
   void OnHandshakeFailed(const std::string& peer, const Status& reason);
@@ -135,7 +135,7 @@ class Acceptor {
   LoginThrottle logins_;
   request::SessionServices services_;
   std::unique_ptr<ClientPorts> ports_;
-  // Includes clients that wait for a loop or a handshake.
+  // The number of clients that count towards maxclients, including those that wait for a loop or a handshake.
   std::atomic<size_t> open_clients_{0};
   std::atomic<bool> protected_mode_{true};
   std::atomic<int> tcp_keepalive_s_{0};

@@ -28,7 +28,7 @@ class Cron {
   // Proposes an empty write after the leader's wall clock has been changed. Without it, an idle cluster
   // would keep using the old time, even after a restart.
   void LogWallClock();
-  // Runs on a worker, because it waits for the disk.
+  // Calls Engine::PersistLossMark on a worker, because that waits for the disk.
   void PersistLossMark(runtime::UniqueTask& task);
 
   Components& parts_;

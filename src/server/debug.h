@@ -8,7 +8,7 @@
 
 namespace kiwi::server {
 
-// The class is thread-safe. Every wait ends when the server shuts down.
+// Implements the waits that DEBUG subcommands cause. Thread-safe. Every wait ends when the server shuts down.
 class DebugPauses {
  public:
   explicit DebugPauses(const membership::LocalNode& local) : local_(local) {}

@@ -18,17 +18,17 @@ constexpr int64_t kMinClients = 16;
 // Standard streams, the log file, listening sockets, locks, /proc, and files of rewrites and backups.
 constexpr int64_t kOwnFiles = 48;
 constexpr int64_t kFilesPerLoop = 2;
-// A backend's files other than its tables: logs, manifests, folders.
+// A storage backend's files other than its tables: logs, manifests, folders.
 constexpr int64_t kBackendFiles = 16;
 constexpr int64_t kMinTables = 48;
 // Outgoing connections to other nodes. The transport limits the incoming ones.
 constexpr int64_t kToPeers = 32;
-// Connections to other shards are limited to one per this many descriptors, in each direction.
+// Connections to and from other shards may each take this fraction (1/32) of the limit of open files.
 constexpr int64_t kFilesPerCallLink = 32;
 // Connections to the collector of spans, name lookups and certificate files.
 constexpr int64_t kForTracing = 12;
 
-// Returns the highest limit that the process may give itself.
+// Returns the hard limit of open files, up to which the process may raise its own limit.
 int64_t HardLimit() {
   rlimit limit{};
   if (getrlimit(RLIMIT_NOFILE, &limit) != 0) return 1024;
@@ -36,7 +36,7 @@ int64_t HardLimit() {
   return static_cast<int64_t>(std::min(limit.rlim_max, kMost));
 }
 
-// Returns true if the limit is now at least `wanted`.
+// Tries to raise the limit of open files, and returns true if it is now at least `wanted`.
 bool RaiseLimit(int64_t wanted) {
   rlimit limit{};
   if (getrlimit(RLIMIT_NOFILE, &limit) != 0) return false;
@@ -52,7 +52,7 @@ int64_t TlsDescriptors(const ServerOptions& options) {
   constexpr int64_t kLoops = 4;
   int64_t count = kLoops * kFilesPerLoop;
   if (options.cluster) count += 2 * static_cast<int64_t>(options.cluster->transport.incoming_max);
-  // A client of the HTTPS gateway needs two more descriptors than one of the endpoint.
+  // With TLS, a connection to the metrics port passes through a gateway, which takes further descriptors.
   if (options.metrics.http.behind_gateway) count += 6 * options.metrics.http.connections_max;
   return count;
 }

@@ -10,11 +10,11 @@
 
 namespace kiwi::server {
 
-// Raises the process's limit as far as maxclients needs. If the system does not allow that, lowers maxclients and the
-// open files of each backend as little as possible. Returns kConfig if too few clients would fit.
+// Raises the limit of open files as far as maxclients needs. If the system does not allow that, lowers maxclients and
+// the open files of each storage backend as little as possible. Returns kConfig if too few clients would fit.
 Status ReserveDescriptors(config::Config* config, ServerOptions* options);
 
-// Tries to raise the limit to `reserved + wanted`, and returns how many of the wanted clients fit.
+// Tries to raise the limit of open files to `reserved + wanted`, and returns how many of the wanted clients fit.
 int64_t ClientsThatFit(int64_t wanted, int64_t reserved);
 
 }  // namespace kiwi::server

@@ -54,8 +54,8 @@ Status NeedsFaultInjectionFs(std::string_view fault) {
               " needs fault.file-layer auto or yes in the configuration, and a restart"};
 }
 
-// A node can disturb only its own links. If the order names one other node, this node is the
-// other end.
+// Makes this node one end of a link fault that names only one other node. Fails for a link between other nodes, because
+// a node can disturb only its own links.
 Status CompleteEnds(uint64_t self, FaultOrder* order) {
   if (order->from != 0 && order->from == order->to) {
     return {StatusCode::kInvalidArgument, "FROM and TO name the same node"};
@@ -312,7 +312,7 @@ void ReplyStatus(Context& ctx, const Status& status) {
   ctx.reply.Error("ERR " + std::string(status.message()));
 }
 
-// Returns null after writing an error.
+// Returns the fault injector. If fault injection is disabled, replies with an error and returns null.
 server::Faults* RequireFaults(Context& ctx) {
   server::Faults* const faults = ctx.server->faults;
   if (faults == nullptr) {

@@ -32,7 +32,7 @@ std::optional<config::Conflict> FindConflict(const FaultOptions& options);
 
 struct FaultOrder {
   std::string kind;  // In lower case.
-  // The node ids at the ends of a link, or 0 for any. Inject sets both to this node's id for other faults.
+  // The node ids at the ends of a link, or 0 for any. For a fault that concerns no link, Inject sets both to this node.
   uint64_t from = 0;
   uint64_t to = 0;
   double probability = 1.0;  // The chance that a link fault hits a message.
@@ -55,7 +55,7 @@ class Faults {
   fault::LinkFaults& links() { return links_; }
   storage::FaultInjectionFs* fault_fs() { return fault_fs_.get(); }  // May be null.
 
-  // Return the configured values for arguments that FAULT.INJECT omits.
+  // These two methods return the configured values for arguments that FAULT.INJECT omits.
   int64_t DefaultAmount(std::string_view kind) const;
   double DefaultProbability() const { return options_.probability_percent / 100.0; }
   // Starts a fault and returns its id, which is never reused. Returns kUnavailable if the fault needs the
@@ -66,9 +66,9 @@ class Faults {
   Status SetDisk(std::string_view fault, std::string_view value);
   // Returns the active faults, sorted by id.
   std::vector<ActiveFault> List() const;
-  // Returns false if there is no such fault.
+  // Ends one fault. Returns false if there is no such fault.
   bool Clear(uint64_t id);
-  // Ends all faults, including those of FAULT.DISK. Returns the number of those that List showed.
+  // Ends all faults, including those of FAULT.DISK. Returns how many it has ended, not counting those of FAULT.DISK.
   size_t ClearAll();
 
  private:
@@ -81,7 +81,7 @@ class Faults {
       KIWI_EXCLUDES(mu_);
   // Starts or ends a clock or disk fault.
   Status SetNodeFault(const FaultOrder& order, bool on);
-  // Record a fault other than a link fault in the server's log and in FAULT.LOG.
+  // These two methods record a fault other than a link fault in the server's log and in FAULT.LOG.
   void LogBegin(uint64_t id, const FaultOrder& order);
   void LogEnd(uint64_t id, const FaultOrder& order);
   void End(const Entry& entry);

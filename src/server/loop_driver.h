@@ -38,7 +38,7 @@ class LoopDriver {
   Clock* const clock_;
 };
 
-// The class is thread-safe.
+// Decides whether a net loop or a worker applies committed entries. The class is thread-safe.
 class ApplyDispatcher {
  public:
   // The collaborators must outlive every call.

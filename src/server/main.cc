@@ -62,7 +62,7 @@ class ExitDeadline {
       KIWI_LOG(kWarn, "cannot limit the duration of the shutdown error=\"{}\"", started.message());
     }
   }
-  // Makes a forced exit count as a success. Once the log is closed cleanly, the shutdown only frees memory.
+  // Makes a forced exit return 0. Call it once the Raft log is closed cleanly: the rest only frees memory.
   void LogIsClosed() { exit_code_ = 0; }
 
  private:
@@ -86,9 +86,9 @@ void OpenStandardDescriptors() {
   if (fd >= 0) close(fd);
 }
 
-// Waits for a signal that stops or restarts the server, and returns it. Meanwhile reloads changed certificates.
-// SIGHUP, and SIGUSR1 from another process, do not stop the server: closed terminals and log rotation send them.
-// They are logged, which creates the new log file after a rotation.
+// Waits for a signal that stops or restarts the server, and returns it. Meanwhile reloads changed certificates. SIGHUP,
+// and SIGUSR1 from another process, do not stop the server: closed terminals and log rotation send them. These signals
+// are only logged, and writing that line creates the new log file after a rotation.
 int WaitForEnd(const sigset_t& signals, tls::Store* certificates) {
   constexpr timespec kRefreshInterval = {.tv_sec = 1, .tv_nsec = 0};
   for (;;) {
@@ -185,7 +185,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   sigaddset(&signals, SIGUSR1);  // The process sends it to itself to restart.
   pthread_sigmask(SIG_BLOCK, &signals, nullptr);
   std::signal(SIGPIPE, SIG_IGN);
-  std::signal(SIGXFSZ, SIG_IGN);  // A file that reaches `ulimit -f` then gets an error.
+  std::signal(SIGXFSZ, SIG_IGN);  // A write beyond `ulimit -f` then fails with an error.
 
   Result<std::unique_ptr<config::Config>> loaded = config::Config::Load(line);
   if (!loaded.ok()) return Fail(loaded.status());
@@ -206,7 +206,8 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   if (const Status s = LoadKeys(config, &options); !s.ok()) return Fail(s);
   if (const Status s = ReserveDescriptors(&config, &options); !s.ok()) return Fail(s);
   if (const Status s = script::ReserveApplyInterpreter(); !s.ok()) return Fail(s);
-  // The server's own certificates are checked against the node's host name, which is known only after loading.
+  // Give the metrics endpoint its own TLS setup while the data load. The server's setup checks the certificates against
+  // the node's host name, which is known only afterwards.
   const ServerOptions without_cluster;
   if (options.metrics.http.port != 0 && options.metrics.http.behind_gateway) {
     if (const Status s = ConfigureTls(config, without_cluster); !s.ok()) return Fail(s);
@@ -271,7 +272,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
 int Main(std::span<char*> argv) {
   const std::vector<std::string> args(argv.begin(), argv.end());
   OverwriteArguments(argv, config::MaskSecrets(args));
-  // A umask is the only way to make the files of the storage engines private, too.
+  // Make all new files private. Only a umask also covers the files that the storage engines create.
   umask(S_IRWXG | S_IRWXO);
   OpenStandardDescriptors();
   Result<config::CommandLine> line = config::ParseCommandLine(args);
@@ -296,7 +297,7 @@ int Main(std::span<char*> argv) {
   }
   if (line->check_config) return CheckConfig(*line);
   std::vector<std::string> restart_args = args;
-  config::RemoveRestoreArgs(&restart_args);  // By then the backup has been restored.
+  config::RemoveRestoreArgs(&restart_args);  // A restart must not restore the backup again.
   restart_args.insert(restart_args.begin(), "kiwi-server");
   const int code = Run(*line, restart_args);
   return code == kRestart ? Restart(restart_args) : code;

@@ -105,7 +105,7 @@ raft::Member SelfOf(const membership::MemberOptions& member, const PortNumbers& 
   return membership::MakeSelf(member, ports[PortKind::kPlain], ports[PortKind::kTls]);
 }
 
-// Like Redis, the server takes the first IPv4 address of a host name.
+// Resolves a host name to one numeric address. Like Redis, it prefers the first IPv4 address.
 Result<std::string> ListenAddressOf(const std::string& host) {
   if (IsNumericAddress(host) || IsWildcardAddress(host)) return host;
   KIWI_ASSIGN_OR_RETURN(const net::HostAddresses found, net::LookUpHost(host));
@@ -114,7 +114,7 @@ Result<std::string> ListenAddressOf(const std::string& host) {
   return ipv4 != found.end() ? *ipv4 : found.front();
 }
 
-// Returns `bind` with numeric addresses, each of them once.
+// Returns the option `bind` with its host names resolved, and without duplicates.
 Result<std::vector<std::string>> ListenAddresses(const Config& config) {
   std::vector<std::string> addresses;
   for (const std::string& word : config.GetWords("bind")) {
@@ -171,10 +171,10 @@ Status ChangePorts(const Config& config, Components* parts) {
   return {};
 }
 
-// Registers the changes that can fail. They run only if CONFIG SET names their options.
+// Registers the handlers for option changes that can fail. Each runs only if CONFIG SET names one of its options.
 void BindListeners(Config* config, Components* parts) {
   config->OnChange({"maxclients"}, [parts](const Config& c) { return CheckMaxClients(c, *parts); });
-  // A new TLS port needs its certificates first.
+  // Register the TLS options before the ports, because a new TLS port needs its certificates first.
   config->OnChange(tls::StoreRows, [config, parts](const tls::StoreOptions&) {
     return ConfigureTls(*config, parts->options).WithContext("Unable to update TLS configuration");
   });
@@ -273,7 +273,7 @@ Status CheckWriteAccess(const Config& config) {
               config.Where(option) + ": cannot be written to: " + std::strerror(error)};
     }
   }
-  // The server creates the folders above when it starts, but not the socket's folder.
+  // The folder of the unix socket must exist already, because the server does not create it.
   const std::string socket = config.GetText("unixsocket");
   if (!socket.empty() && !storage::IsDirectory(storage::ParentPath(socket)))
     return {StatusCode::kConfig, config.Where("unixsocket") + ": its folder does not exist"};
@@ -284,7 +284,7 @@ Status CheckFolders(const Config& config) {
   for (const std::string_view option : {"dir", "raft.log-dir"}) {
     const std::string folder = config.GetText(option);
     if (folder.empty()) continue;
-    // The server may start on a full disk, to serve reads.
+    // Tolerate kNoSpace, so that the server can start on a full disk and serve reads.
     if (const Status s = storage::CheckWritable(folder);
         !s.ok() && s.code() != StatusCode::kNoSpace) {
       return {StatusCode::kConfig, config.Where(option) + ": " + std::string(s.message()) +
@@ -377,7 +377,7 @@ void BindSettings(Config* config, Server* server) {
 
 namespace kiwi::config {
 
-// The order of the calls is the order of the sections, and of the options in each section.
+// Lists the options of all features. The order of the calls is the order in which the options are printed.
 void AddFeatureOptions(TableBuilder* table) {
   table->Add(server::AcceptorRows);
   table->Add(tls::StoreRows);

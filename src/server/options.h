@@ -1,5 +1,5 @@
-// Connects the configuration with the features: lists their options, builds what a server needs at its start, and passes
-// on the changes of CONFIG SET.
+// Connects the configuration with the features: lists their options, builds what a server needs at its start, and
+// passes on the changes of CONFIG SET.
 #pragma once
 
 #include <cstdint>
@@ -36,8 +36,8 @@ struct ServerOptions {
   membership::ClientAddress client_address;  // The address that the node announces to clients.
   std::string backup_dir;
   bool cluster_enabled = false;  // Followers redirect clients to the leader.
-  acl::AclUserTable users;       // The cluster's users take precedence.
-  std::string renames;           // See commands::Renames.
+  acl::AclUserTable users;  // The configured users. Those in the cluster's log take precedence.
+  std::string renames;      // See commands::Renames.
   acl::AuditOptions audit;
   AcceptorOptions acceptor;
   PortNumbers ports;
@@ -54,19 +54,19 @@ struct ServerOptions {
   int64_t step_down_timeout_ms = 2'000;  // Time that a stopping leader waits for a successor.
 };
 
-// Returns the options that follow from the values alone. Reads no file.
+// Builds the options that follow from the configured values alone, without reading any file.
 ServerOptions MakeServerOptions(const config::Config& config);
-// Adds the node's id, its peers and, if raft.port is set, `cluster`. Returns kConfig if the data directory belongs to
-// another node.
+// Adds the node's id, its peers and, if raft.port is set, `cluster` to `options`. Returns kConfig if the data directory
+// belongs to another node.
 Status SetUpCluster(const config::Config& config, ServerOptions* options);
-// Calls MakeServerOptions and SetUpCluster, and checks the users, hosts, commands and files named. Writes no file.
+// Calls MakeServerOptions and SetUpCluster, and checks the configured users, hosts, commands and files. Writes no file.
 Result<ServerOptions> CheckedServerOptions(const config::Config& config);
 
 // Returns kConfig if this user may not write the data or the log files. Writes nothing.
 Status CheckWriteAccess(const config::Config& config);
 // Creates the data folders. Returns kConfig if one is not writable, or if clients could overwrite files by backups.
 Status CheckFolders(const config::Config& config);
-// Fetches the master keys for the engine. Returns kConfig if their file or command fails.
+// Loads the master keys for encryption at rest into `options`. Returns kConfig if their file or command fails.
 Status LoadKeys(const config::Config& config, ServerOptions* options);
 // Calls membership::KeepHostName, unless raft.announce-host is set.
 void KeepHostName(const raft::Membership& stored, ServerOptions* options);

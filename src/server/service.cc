@@ -77,7 +77,7 @@ Status Service::Detach() {
     close(ends[1]);
     sigset_t none;
     sigemptyset(&none);
-    pthread_sigmask(SIG_SETMASK, &none, nullptr);  // Ctrl-C ends the wait.
+    pthread_sigmask(SIG_SETMASK, &none, nullptr);  // Unblock signals, so that Ctrl-C ends the wait.
     char ready = 0;
     _exit(read(ends[0], &ready, 1) == 1 ? 0 : 1);
   }
@@ -117,7 +117,7 @@ void Service::WritePidFile() {
   }
 }
 
-// The terminal stays attached until now, so that it shows the errors of the start.
+// Detaches from the terminal, and lets the parent exit. Until now the terminal has shown the errors of the start.
 void Service::ReleaseParent() {
   if (const int null = open("/dev/null", O_WRONLY | O_CLOEXEC); null >= 0) {
     dup2(null, STDOUT_FILENO);
@@ -128,13 +128,13 @@ void Service::ReleaseParent() {
   close(std::exchange(parent_pipe_, -1));
 }
 
-// See sd_notify(3), whose protocol is one datagram.
+// Sends `message` to systemd as one datagram; see sd_notify(3).
 void Service::NotifySystemd(const std::string& message) const {
   if (notify_socket_.empty()) return;
   sockaddr_un address{};
   address.sun_family = AF_UNIX;
   const size_t length = notify_socket_.copy(address.sun_path, sizeof address.sun_path);
-  if (address.sun_path[0] == '@') address.sun_path[0] = '\0';  // The name is abstract.
+  if (address.sun_path[0] == '@') address.sun_path[0] = '\0';  // '@' marks an abstract socket.
   const int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
   if (fd < 0 || sendto(fd, message.data(), message.size(), 0, reinterpret_cast<sockaddr*>(&address),
                        static_cast<socklen_t>(offsetof(sockaddr_un, sun_path) + length)) < 0) {

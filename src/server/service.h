@@ -22,7 +22,7 @@ struct ServiceOptions {
   LogFormat log_format = LogFormat::kText;
   std::string log_file;
 
-  // The options must have no conflict.
+  // Returns the options of the logger. FindConflict must have found no conflict.
   LogOptions log() const;
 };
 
