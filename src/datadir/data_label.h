@@ -3,7 +3,7 @@
 // mistake missing data for a first start when the log's folder is not mounted, the log's engine was
 // changed, or the folder belongs to another node.
 //
-// A start decides by this table before it opens or writes anything else:
+// At startup, ClaimData decides by this table before anything else is opened or written:
 //
 //   label                  log folder   states   decision
 //   none                   empty        none     new data: write the label, create log and state
@@ -16,7 +16,7 @@
 //   complete               empty        any      the log is lost
 //   complete               not empty    any      open
 //
-// Then the log is opened. It must have the label's incarnation, and its state must exist.
+// Then the log is opened. It must have the label's incarnation, and the state directory that it names must exist.
 #pragma once
 
 #include <cstdint>
@@ -69,7 +69,7 @@ struct DataPlace {
   std::string log_path;
   std::string log_engine;
   raft::NodeId node_id = raft::kNoNode;
-  uint64_t incarnation = 0;  // for the first log; 0: a random one
+  uint64_t incarnation = 0;  // disk id for new data; 0: a random one
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
 };
 
@@ -84,8 +84,9 @@ Status WriteDataLabel(const std::string& dir, const DataLabel& label);
 // Returns a label for new data at this place.
 DataLabel NewDataLabel(const DataPlace& place);
 
-// Decides by the table above, labels new data, and adds the current key to the label. The caller
-// must hold the directory's lock. The engine `memory` gets no label file. Errors:
+// Decides whether this node may open the data at `place`, by the table at the top of this file. Labels new data, and
+// adds the current key to the label. The caller must hold the directory's lock. The engine `memory` gets no label file.
+// Errors:
 // - kConfig: the message says what is wrong, and what to do;
 // - kCorruption: the label or the default log folder is lost;
 // - kNotFound: the log folder is empty, but may just be unmounted.
@@ -94,10 +95,10 @@ Result<DataLabel> ClaimData(const DataPlace& place);
 Status CheckKeys(const DataPlace& place, const DataLabel& label);
 // Returns kConfig if the configuration names another log folder than the one that was last used.
 Status CheckLogPath(const DataPlace& place, const DataLabel& label);
-// Checks whether the opened log belongs to the data.
+// Returns an error unless `incarnation`, which was read from the opened log, equals the label's.
 Status CheckIncarnation(const DataPlace& place, const DataLabel& label, uint64_t incarnation);
-// Records that log and state exist, so that later starts open both or refuse. Also stores the log's
-// path.
+// Sets the label's phase to kComplete, after which a missing log or state directory is an error and is not recreated.
+// Also stores the log's path.
 Status CompleteDataLabel(const DataPlace& place, DataLabel* label);
 
 // Returns false for the names of lock files and of a file system's own entries.

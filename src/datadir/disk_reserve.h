@@ -29,7 +29,8 @@ class DiskReserve {
   DiskReserve(const std::string& folder, uint64_t bytes, raft::DurableLog* log,
               raft::CheckpointScheduler* checkpoints);
 
-  // Call before the log resumes after kNoSpace.
+  // Frees the reserved space, and makes the node refuse writes that add data. Call before the log resumes after
+  // kNoSpace.
   void Release();
   // Retakes the reserve if there is room. Call a few times a second while the log works. An error
   // means that the log has failed.
@@ -40,7 +41,7 @@ class DiskReserve {
   raft::CheckpointScheduler& checkpoints_;
   Mutex mu_;
   storage::ReservedSpace space_ KIWI_GUARDED_BY(mu_);
-  // The log's first index when it last released all its space.
+  // The log's first index at the last DurableLog::ReleaseAllSpace, which is repeated only after further compaction.
   raft::LogIndex released_index_ KIWI_GUARDED_BY(mu_);
 };
 

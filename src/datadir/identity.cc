@@ -52,7 +52,8 @@ Result<Identity> ReadIdentity(const std::string& dir,
   } else if (identity.pending) {
     return text.ok() ? Status(StatusCode::kCorruption, path) : text.status().WithContext(path);
   } else {
-    identity.first_commit.reset();  // Without its commands, the ticket is not offered to others.
+    // This keeps the incomplete ticket from being offered to other nodes.
+    identity.first_commit.reset();
   }
   return identity;
 }
@@ -76,7 +77,8 @@ bool IsBlank(const DataPlace& place) {
 
 Status ClearForTicket(const DataPlace& place, const Identity& identity) {
   const Result<std::optional<DataLabel>> read = ReadDataLabel(place.dir);
-  // The label is written first and removed last. A log without one is another node's, which ClaimData refuses.
+  // With neither a label nor a state there is nothing to clear. A log here must be another node's, because a label is
+  // written before its log and removed after it. ClaimData refuses such a log.
   if (read.ok() && !*read && ListStateDirs(place.dir).empty()) return {};
   if (!read.ok() && read.status().code() != StatusCode::kCorruption) return read.status();
   DataLabel label = NewDataLabel(place);
@@ -84,7 +86,7 @@ Status ClearForTicket(const DataPlace& place, const Identity& identity) {
   if (read.ok() && *read) label = **read;
   // Never touch the files in a log folder that was configured by mistake.
   if (HoldsFiles(place.log_path)) KIWI_RETURN_IF_ERROR(CheckLogPath(place, label));
-  // Data under the new disk id are only leftovers of an interrupted start.
+  // Quarantine only older data. Data that already have the new disk id are leftovers of an interrupted start.
   if (label.incarnation != identity.disk) {
     if (label.phase != DataLabel::Phase::kQuarantining)
       KIWI_RETURN_IF_ERROR(BeginQuarantine(place, "the disk has taken a new ticket", &label));
@@ -128,7 +130,8 @@ Result<std::string> StagedFile::Name(uint64_t feature_level) const {
                         DecodeCheckpointHost(file->meta().applied_index, file->meta().host));
   const raft::Membership& origin = host.meta.membership;
   KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(origin.FeatureLevel(), feature_level));
-  // Name a clone by its generation and not by the file's id, which differs because each node makes its own file.
+  // Name a clone by its Membership::generation, which Image::MakeClone derives from the data. The file's id would
+  // differ between nodes, because each writes its own file.
   if (origin.cluster_id == 0) return fmt::format("{}{}", identity::kClonePrefix, origin.generation);
   return std::to_string(file->id());
 }

@@ -1,6 +1,6 @@
-// Files that record to which cluster and generation a disk belongs. The identity file holds its identity::Ticket, and
-// whether the disk is barred (docs/formats.md, "Identity"). The staged file is a backup that can become
-// the data of a new generation. The caller must hold the directory's lock to change anything.
+// Files that record a disk's membership in a cluster. The identity file holds the identity::Ticket that admitted the
+// disk, and whether a recovery has barred it (docs/formats.md, "Identity"). The staged file is a backup from which a
+// cloned or recovered cluster can start. The caller must hold the directory's lock to change anything.
 #pragma once
 
 #include <cstdint>
@@ -26,7 +26,7 @@ struct Identity {
   std::optional<identity::Ticket> ticket;  // A blank disk has none.
   raft::NodeId node_id = raft::kNoNode;
   raft::NodeId configured_id = raft::kNoNode;  // raft.node-id when the ticket was taken.
-  bool pending = false;                        // The next start must carry out the ticket.
+  bool pending = false;  // The next start must set up the data for the ticket.
   std::optional<raft::LogIndex> first_commit;  // local commit index when the generation began
   uint64_t barred_by = 0;
 
@@ -40,26 +40,27 @@ struct Identity {
   bool operator==(const Identity&) const = default;
 };
 
-// Returns the identity with which the node restarts after taking `ticket`. identity::FindSeat must find the node in it.
+// Returns the identity with which `node` restarts to become a member through `ticket`. Requires that identity::FindSeat
+// finds the node in the ticket.
 Identity IdentityFor(const identity::NodeView& node, raft::NodeId configured_id,
                      const identity::Ticket& ticket);
 
 // Returns an empty identity if there is no file. kCorruption names the file. Without `keys`, Ticket::commands is empty.
 Result<Identity> ReadIdentity(const std::string& dir,
                               const std::shared_ptr<const storage::Keyring>& keys = nullptr);
-// Encrypts the ticket's commands, which hold users and functions. Durable on return. After a crash,
-// either the old or the new file exists.
+// Writes the identity file, and encrypts Ticket::commands in it, because they hold users and functions. Durable on
+// return. After a crash, either the old or the new file exists.
 Status WriteIdentity(
     const std::string& dir, Identity identity,
     const std::shared_ptr<const storage::Keyring>& keys = storage::Keyring::Plain());
 
-// Returns true if the place has neither a label, nor a state, nor a log.
+// Returns true if there is no data label, no state directory and no log at `place`.
 bool IsBlank(const DataPlace& place);
-// Makes the place blank for a pending ticket, and quarantines the data of an earlier disk id. Can
-// be repeated after an interruption.
+// Empties `place` before a start carries out a pending identity::Ticket. Data with another disk id than identity.disk
+// are moved to the quarantine (repair.h). Can be repeated after an interruption.
 Status ClearForTicket(const DataPlace& place, const Identity& identity);
 
-// A backup in the data directory, which a ticket can make the data of a new generation. Not
+// A backup that waits in the data directory to become the data of a cloned or recovered cluster (Ticket::staged). Not
 // thread-safe. All methods wait for the disk.
 class StagedFile {
  public:
@@ -69,18 +70,19 @@ class StagedFile {
   // Returns the folder in which a restore builds the file. If it exists and the file does not, the restore was
   // interrupted, and the node refuses to start.
   std::string workplace() const { return path_ + storage::kPartialSuffix; }
-  // Returns NodeView::staged, which is empty without a file. Fails if this build or these keys cannot read it.
+  // Returns an id of the file's contents for NodeView::staged, or an empty string if there is no file. Fails if this
+  // build or these keys cannot read the file.
   Result<std::string> Name(uint64_t feature_level) const;
   // Appends a piece at `offset`, where 0 begins a new file. An empty piece ends the file, and checks all its blocks.
   Status Write(uint64_t offset, std::string_view piece);
-  // Writes the stored bytes of a checkpoint as a whole file.
+  // Replaces the staged file with a copy of `stored`, a checkpoint in its on-disk form (possibly encrypted).
   Status CopyFrom(const storage::FileReader& stored);
-  // Returns the next stored bytes, or an empty string at the end.
+  // Returns a piece of the file from `offset` on, without decrypting it, or an empty string at the end.
   Result<std::string> Read(uint64_t offset) const;
   // Copies the staged file into `files`, where it becomes the checkpoint.
   Status CopyTo(storage::Files& files) const;
   Status Remove();
-  // Returns the folder of the file, which a keyspace::Checkpointer may also write to.
+  // Opens the staged file's folder with encryption applied. A keyspace::Checkpointer may also write to it.
   Result<std::unique_ptr<storage::Files>> OpenDecrypted() const;
 
  private:

@@ -1,11 +1,11 @@
-// Two small files that reveal a log which has lost its end without a trace (docs/formats.md).
+// Two small files that reveal a Raft log which has silently lost its newest entries (docs/formats.md).
 //
 // The log summary records, outside the log, how far the log has reached and who the members are. It
 // also tells a node with a damaged log where its peers are. It lags the log by a few seconds.
 //
-// The run mark covers raft.fsync everysec and no. The latest writes are then only in the page
-// cache: they survive a crash of the process, but not of the machine. So such a node stores the
-// machine's boot id in the mark, and clears it when it stops with everything on disk.
+// The run mark (UncleanShutdownMarker) is for raft.fsync everysec and no. The latest writes are then only in the page
+// cache: they survive a crash of the process, but not of the machine. So such a node stores the machine's boot id in
+// the mark, and clears it when it stops with everything on disk.
 #pragma once
 
 #include <cstdint>
@@ -28,10 +28,10 @@ struct LogSummary {
   uint64_t incarnation = 0;    // identifies the log
   raft::LogIndex durable = 0;  // last entry known to be committed and durable
   raft::Membership membership;
-  // commands::EncodeUsers, sealed by storage::SealText, or empty. A node that has lost its data
-  // authenticates clients with these.
+  // The ACL users (commands::EncodeUsers, then storage::SealText), or empty. A node that has lost its data
+  // authenticates clients with them.
   std::string users;
-  // The entry at which the users were read. Unlike `durable`, it survives a repair.
+  // The applied index at which `users` was captured. Unlike `durable`, it is not reset by a repair.
   raft::LogIndex users_index = 0;
   raft::Term users_term = 0;
 
@@ -51,7 +51,8 @@ Status WriteLogSummary(const std::string& dir, const LogSummary& summary);
 // Returns kCorruption if the log in `log_path`, which ends at `last`, has lost entries.
 Status CheckLogEnd(const LogSummary& summary, const std::string& log_path, raft::LogIndex last);
 
-// Returns `stored`, or `remembered` if that is newer within the same generation, as happens after an old snapshot.
+// Returns `remembered` if it has a higher index than `stored` and the same generation, and otherwise `stored`. That
+// happens after a node has installed an old snapshot.
 const raft::Membership& NewerMembership(const raft::Membership& stored,
                                         const raft::Membership& remembered);
 
@@ -79,13 +80,14 @@ Result<std::optional<bool>> ReadLogMaybeTruncated(const std::string& dir,
 // Not thread-safe.
 class UncleanShutdownMarker {
  public:
-  // Reads the mark of the last run, and marks this run if it is `lax` (raft.fsync is not always).
-  // Call under the directory's lock, before the first write. A malformed file counts as lost
-  // writes. A full disk only postpones the mark: see Flush.
+  // Reads the previous run's marker file, and marks this run as running if it is `lax` (raft.fsync is not always). Call
+  // under the directory's lock, before the first write. A malformed file counts as lost writes. On a full disk, Begin
+  // succeeds, and leaves writing the file to Flush.
   static Result<UncleanShutdownMarker> Begin(const std::string& dir, bool lax,
                                              const std::string& boot_id);
 
-  // Stores a mark that Begin has postponed. Nothing may be written to the log until this succeeds.
+  // Writes the marker file if a full disk kept Begin from doing so. Nothing may be written to the log until this
+  // succeeds.
   Status Flush() { return postponed_ ? Store(state_) : Status(); }
 
   bool running() const { return state_.running; }

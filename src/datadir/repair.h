@@ -1,7 +1,7 @@
 // Moves damaged data aside, so that a node can start without them (docs/decisions/049). The files
 // go to quarantine/<number>/ in the data directory, which keeps at most two such folders.
 //
-// The label records each step of a member's repair, so a crash at any moment is harmless:
+// The DataLabel records each step of a member's repair, so a crash at any moment is harmless:
 //
 //   after              label                     meaning
 //   BeginRepair        quarantining, repairing   the files are being moved
@@ -26,25 +26,24 @@ inline constexpr char kQuarantineDir[] = "quarantine";
 struct Damage {
   Status error;                 // names the damaged file
   bool in_log = true;           // Otherwise the checkpoint is damaged.
-  raft::Membership membership;  // the newest known
+  raft::Membership membership;  // the newest membership that this node knows
 };
 
 // Starts to quarantine a member's data, and returns true; the caller then opens the directory
 // again. Returns false, and changes nothing, if no peer can repair the damage.
 Result<bool> BeginRepair(const DataPlace& place, const Damage& damage);
 
-// Returns the members without their roles. A node with this membership waits for a snapshot.
+// Returns `membership` without its voter and learner lists. A node with such a membership waits for a snapshot.
 raft::Membership WithoutRoles(const raft::Membership& membership);
 
-// Creates the next quarantine folder, and stores the label's new phase. `reason` is saved in the
-// folder.
+// Creates the next quarantine folder, saves `reason` in it, and stores the label with the phase kQuarantining.
 Status BeginQuarantine(const DataPlace& place, std::string_view reason, DataLabel* label);
 // Moves the log and all states into the newest quarantine folder. They must not be open.
 Status MoveToQuarantine(const DataPlace& place);
-// Moves the files if the label is in the phase kQuarantining. They must not be open.
+// If the label's phase is kQuarantining, calls MoveToQuarantine and advances the phase to kBeginning.
 Status FinishQuarantine(const DataPlace& place, DataLabel* label);
 
-// Returns the folder with the data that the node had before its current repair.
+// Returns the quarantine folder with the data that the node had before its current repair began.
 std::string OldestQuarantine(const std::string& dir);
 
 // Reads all files in the folder. Returns kCorruption if the disk cannot return one of them.

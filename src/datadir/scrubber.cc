@@ -17,7 +17,7 @@ using std::chrono::milliseconds;
 constexpr milliseconds kLookInterval{100};
 constexpr milliseconds kSummaryInterval{5000};
 constexpr milliseconds kIdleSummaryInterval{1000};  // while nothing is written
-// The pause after a failed attempt to heal grows by this much each time, up to kHealPausesMax times.
+// Each failed Heal() lengthens the pause before the next by kHealPause, up to kHealPausesMax times that.
 constexpr milliseconds kHealPause{500};
 constexpr int kHealPausesMax = 120;
 constexpr int kHealsBeforeRestart = 3;
@@ -41,7 +41,7 @@ Status VerifyCheckpoint(const storage::Files& files, raft::DurableLog::Pace pace
       KIWI_RETURN_IF_ERROR(pace(contents.size()));
     }
   }
-  // The last block is empty, and belongs to no run.
+  // Also check the file's empty final block, which Runs() does not list.
   return (*file)->ReadContents((*file)->bytes() - keyspace::BlockHeader::kBytes, &contents);
 }
 
@@ -98,8 +98,8 @@ void Scrubber::UpdateSummary(bool now) {
   const raft::LogIndex durable = std::min(applied, node.log_writer().synced());
   const bool idle = std::exchange(seen_durable_, durable) == durable;
   const bool due = Time::now() - summary_time_ >= (idle ? kIdleSummaryInterval : kSummaryInterval);
-  // Keep the stored users while the node is under repair, because its own may be older. Keep `durable` too, so that
-  // both advance together.
+  // Do not update the summary while the log may have lost entries, because the users in memory may then be older than
+  // the stored ones. `durable` and the users always advance together.
   if (durable > next.durable && (now || due) && !node.driver().log_maybe_truncated()) {
     Result<std::string> users = SealUsers(parts_.encode_users());
     if (!users.ok()) return;
@@ -110,7 +110,7 @@ void Scrubber::UpdateSummary(bool now) {
     next.users_term = term;
   }
   if (next == summary_ || !parts_.check_folders().ok()) return;
-  // A failure only makes the summary lag further, and the log reports a failing disk itself.
+  // Ignore a failed write: the summary only lags further, and the log reports a failing disk itself.
   if (WriteLogSummary(parts_.dir, next).ok()) summary_ = std::move(next);
 }
 
@@ -143,7 +143,7 @@ Status Scrubber::Pace(uint64_t bytes) {
 }
 
 void Scrubber::Scrub() {
-  // Skip the pass: DurableLog::Resume rereads a failed log anyway.
+  // Skip the pass while the log has failed, because DurableLog::Resume will reread it anyway.
   if (parts_.node->storage_failed()) return;
   ScrubSmallFiles();
   Report(parts_.log->Verify([this](uint64_t bytes) { return Pace(bytes); }), &log_damaged_);
@@ -176,7 +176,7 @@ void Scrubber::ScrubCheckpoint(bool paced) {
   const Status status = VerifyCheckpoint(store->files(), [&](uint64_t bytes) {
     // Stop reading a checkpoint that has been replaced, because the open file would keep its disk space in use.
     if (thread_.stopping() || replaced()) return PassAborted();
-    // Stop pacing if a peer is waiting for this checkpoint.
+    // Read at full speed once a peer or a backup is using this checkpoint.
     paced = paced && !parts_.snapshots->TakeOffered();
     return paced ? Pace(bytes) : Status();
   });

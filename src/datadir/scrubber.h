@@ -45,7 +45,7 @@ class Scrubber {
     raft::Node* node = nullptr;
     raft::DurableLog* log = nullptr;
     SnapshotKeeper* snapshots = nullptr;
-    // Fails while a folder is unmounted or replaced, which does not count as damage.
+    // Returns an error while a data folder is unmounted or replaced. Read errors then do not count as damage.
     std::function<Status()> check_folders;
     // Returns the unencrypted LogSummary::users. May block.
     std::function<std::string()> encode_users;
@@ -57,9 +57,9 @@ class Scrubber {
 
   // Call after the node has started. `restart` asks the process to restart, and must not block.
   Status Start(std::function<void()> restart);
-  // Ends the thread, and writes the summary a last time.
+  // Ends the thread, which first updates the log summary.
   void Stop() { thread_.Stop(); }
-  // Rewrites the summary under the current key. Thread-safe.
+  // Rewrites the log summary, with its users encrypted under the current key. Thread-safe.
   Status ResealSummary() KIWI_EXCLUDES(summary_mu_);
 
  private:
@@ -91,7 +91,7 @@ class Scrubber {
   LogSummary summary_ KIWI_GUARDED_BY(summary_mu_);
 
   // Only the scrubber's thread uses these fields.
-  Time::time_point summary_time_;  // last update of the summary's index
+  Time::time_point summary_time_;  // when summary_.durable last advanced
   raft::LogIndex seen_durable_ = 0;
   uint64_t unpaced_bytes_ = 0;
   bool log_damaged_ = false;

@@ -41,7 +41,7 @@ struct SmallFileFormat {
   Result<std::string_view> Unwrap(std::string_view bytes) const;
   Status Damaged() const { return {StatusCode::kCorruption, "damaged " + std::string(name)}; }
 
-  // Wrap and Unwrap for a body that is a struct of base/fields.h.
+  // Pack and Unpack are like Wrap and Unwrap, but also encode and decode a struct that has Fields() (base/fields.h).
   std::string Pack(const auto& value) const { return Wrap(Encode(value)); }
   template <typename T>
   Result<T> Unpack(std::string_view bytes) const {

@@ -121,7 +121,7 @@ Result<std::string> StateStore::KeepEvidence() const {
   const std::string state = dir + name_ + "/";
   const std::string link = dir + kEvidenceName;
   KIWI_ASSIGN_OR_RETURN(const auto files, storage::OpenFiles(options_.data_dir, nullptr));
-  // A checkpoint in an engine needs the folder of its database beside it.
+  // If a storage backend holds the checkpoint, the file only names a database folder, which must be linked too.
   const auto database = [&files] {
     const Result<std::string> folder = storage::DatabaseFolderOf(*files, kEvidenceName);
     return folder.ok() ? *folder : std::string();

@@ -1,7 +1,7 @@
 // The state directories, which hold checkpoints.
 //
-// A node starts with `state`. A snapshot from another node is staged in `state-<16 hex digits>`,
-// and the log records this name when the snapshot replaces the state. Names are never reused.
+// A new node uses the directory `state`. A snapshot from another node is received into `state-<16 hex digits>`, and the
+// log records this name when the snapshot replaces the state. Names are never reused.
 #pragma once
 
 #include <atomic>
@@ -78,7 +78,7 @@ class StateStore {
 
   // The files that hold checkpoints, encrypted if the keyring has a key.
   storage::Files& files() { return *files_; }
-  // Returns a view of the same folder for files with this role. It must not outlive the store.
+  // Like files(), but binds encrypted files to `role` instead of kCheckpoint. The result must not outlive the store.
   std::unique_ptr<storage::Files> FilesFor(storage::FileRole role) const;
   uint64_t disk_bytes() const;  // size of the checkpoint
   // Creates the folder again if it was deleted.
@@ -94,9 +94,10 @@ class StateStore {
   // SyncDiverged and KeepEvidence wait for the disk.
   bool diverged() const { return diverged_.load(); }
   void SetDiverged(bool on) { diverged_.store(on); }
-  // Writes or removes the mark's file.
+  // Creates or removes the file kDivergedName, to match diverged().
   Status SyncDiverged() KIWI_EXCLUDES(mark_mu_);
-  // Keeps a diverged checkpoint for analysis, by a link in the data directory that replaces the last. Returns its path.
+  // Preserves a diverged checkpoint for analysis by hard-linking it into the data directory, where it replaces any
+  // earlier one. Returns the link's path.
   Result<std::string> KeepEvidence() const;
 
  private:
@@ -108,7 +109,7 @@ class StateStore {
   std::atomic<bool> retired_{false};
   std::atomic<bool> diverged_{false};
   Mutex mark_mu_;                           // Serialises SyncDiverged.
-  std::shared_ptr<storage::Files> stored_;  // beneath the encryption of files_
+  std::shared_ptr<storage::Files> stored_;  // the same files as files_, as stored on disk
   std::unique_ptr<storage::Files> files_;
   std::optional<storage::FolderWatch> watch_;
 };

@@ -29,13 +29,14 @@ Status CheckFounder(const Surveyed& node, size_t count) {
             at + " belongs to shard " + std::to_string(node.view->called_as) +
                 " of a cluster that calls it; kiwi-ctl recover shows how to go on"};
   }
-  // A peer that is left out may have the cluster's data.
+  // Refuse if the node lists more peers than were named, because an omitted peer may have the cluster's data.
   if (!node.view->peers.may_add && node.view->peers.listed.size() >= count)
     return {StatusCode::kInvalidArgument, "name all nodes in raft.initial-members of " + at};
   return {};
 }
 
-// Returns the name of the node's staged file if that is a clone, or else "". Other files are leftovers of a recovery.
+// Returns the name of the file that the node has staged for --restore-from, or "". Any other staged file is left over
+// from a recovery.
 std::string CloneOf(const NodeView& node) {
   return node.staged.starts_with(kClonePrefix) ? node.staged : std::string();
 }
@@ -83,15 +84,16 @@ Result<Ticket> PlanFounding(std::span<const Surveyed> nodes, uint64_t cluster_id
     KIWI_RETURN_IF_ERROR(CheckFounder(node, nodes.size()));
     founders.push_back(&*node.view);
   }
-  // Sort the founders, so that two concurrent foundings choose the same first seat. Its disk accepts only one record.
+  // Sort the founders, so that two concurrent attempts contact the same node first. That node accepts only one of their
+  // Tickets, so only one cluster is founded.
   std::ranges::sort(founders, {}, [](const NodeView* node) {
     return std::tuple(CloneOf(*node).empty(), node->self.id, AddressOf(node->self));
   });
   Ticket record;
   record.membership.cluster_id = cluster_id != 0 ? cluster_id : NewId(entropy);
   record.membership.shard = shard;
-  // A first generation competes with no other, so it needs no real time. A random time in the past distinguishes it
-  // from the first generations of other shards.
+  // A group's first generation is never compared with an earlier one, so it needs no real timestamp. A random time in
+  // the past distinguishes it from the first generations of other shards.
   record.membership.generation = NextGeneration(0, static_cast<uint32_t>(entropy()) >> 2, entropy);
   record.staged = CloneOf(*founders.front());
   for (const NodeView* const node : founders) {
@@ -186,7 +188,7 @@ Step NextStep(const NodeView& self, std::span<const Surveyed> contacts) {
   for (const Surveyed& contact : contacts) {
     const std::string at = contact.address.ToString();
     if (!contact.view) return Wait(fmt::format("{} does not answer ({})", at, contact.error));
-    // The lists may name the same nodes by different addresses.
+    // Compare only the sizes of the peer lists, because they may name the same nodes by different addresses.
     if (self.peers.bootstrap && contact.view->peers.listed.size() != self.peers.listed.size())
       return Wait(at + " has another list of peers");
   }
@@ -202,7 +204,8 @@ Step NextStep(const NodeView& self, std::span<const Surveyed> contacts) {
 Result<Ticket> Admit(const raft::Membership& membership, raft::NodeId leader, const NodeView& node,
                      const raft::Member* known, bool running, Entropy entropy) {
   const std::string at = AddressOf(node.self).ToString();
-  // Admission discards the disk's data. Without an operator, that is safe only if this generation has removed the disk.
+  // Admission discards the disk's data. Without an operator, that is safe only if the disk is blank, or if the current
+  // generation of the group has removed it.
   if (!node.blank() && (!node.removed || node.membership.generation != membership.generation))
     return Refused(at + " is not blank");
   if (known != nullptr) {
@@ -265,7 +268,8 @@ bool HasTaken(const NodeView& self, const Ticket& ticket) {
 
 const Ticket* OfferedRecord(const NodeView& self, const NodeView& other) {
   if (!other.record || other.barred() || !CheckTicket(self, *other.record).ok()) return nullptr;
-  // A donor never takes the record from others. They got it from the donor, so this must be an older copy of its disk.
+  // The donor, whose data found the group, never takes the record from another node. The others got the record from the
+  // donor, so a donor that lacks it must be running on an older copy of its disk.
   return FindSeat(*other.record, self)->node == other.record->donor ? nullptr : &*other.record;
 }
 

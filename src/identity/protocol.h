@@ -16,8 +16,7 @@
 
 namespace kiwi::identity {
 
-// Returns the node's NodeView. Members send this, with their own view, to each member to which they
-// are not connected.
+// Asks for the node's NodeView. Members send this, with their own view, to each member to which they are not connected.
 struct Hello {
   std::optional<NodeView> from;
   bool whole_record = false;  // Asks for NodeView::record with its commands, which may be large.
@@ -25,24 +24,25 @@ struct Hello {
   static auto Fields(auto& r) { return std::tie(r.from, r.whole_record); }
 };
 
-// Asks a leader for a Ticket.
+// Asks a leader to admit the sender. The reply is a Ticket.
 struct Ask {
   NodeView from;
 
   static auto Fields(auto& r) { return std::tie(r.from); }
 };
 
-// Makes the node take the ticket. The node replies once that is durable, and then restarts.
+// Makes the node join the group that `ticket` describes. The node replies once that is durable, and then restarts.
 struct Adopt {
   Ticket ticket;
 
   static auto Fields(auto& r) { return std::tie(r.ticket); }
 };
 
-// Bars a disk of an earlier generation, so that it acknowledges nothing more. The node replies once that is durable.
+// Tells a node that a recovery has replaced its Raft group by `successor`, so that it acknowledges nothing more. The
+// node replies once that is durable.
 struct Bar {
   raft::Membership successor;
-  // The generation that the operator has agreed to end, or 0. A disk of a later generation refuses.
+  // The Membership::generation that the operator has agreed to end, or 0. A node of a later one refuses.
   uint64_t ended = 0;
 
   bool IsStaleFor(const NodeView& node) const {
@@ -52,22 +52,22 @@ struct Bar {
   static auto Fields(auto& r) { return std::tie(r.successor, r.ended); }
 };
 
-// Stages the node's applied state, or the checkpoint of a damaged disk, and returns the file's
-// name. A node has at most one staged file, in the format of a backup. A ticket can make it the
-// group's data.
+// Makes the node write its applied state, or the checkpoint of a damaged disk, to its staged file, and returns the
+// file's name. A node has at most one staged file, in the format of a backup. Ticket::staged can make it the data of a
+// new group.
 struct StageOwn {
   static auto Fields(auto&) { return std::tie(); }
 };
 
-// Returns at most kStagedPieceBytes of the staged file from `offset` on, and nothing at its end.
+// Returns at most kStagedPieceBytes of the node's staged file (see StageOwn) from `offset` on, or "" at its end.
 struct ReadStaged {
   uint64_t offset = 0;
 
   static auto Fields(auto& r) { return std::tie(r.offset); }
 };
 
-// Stages a file piece by piece, in order. Offset 0 begins a new one. An empty piece ends it; the node then checks that
-// it can read the file, and returns its name.
+// Uploads the node's staged file (see StageOwn) piece by piece, in order. Offset 0 begins a new file. An empty piece
+// ends it; the node then checks that it can read the file, and returns its name.
 struct WriteStaged {
   uint64_t offset = 0;
   std::string bytes;
@@ -75,7 +75,8 @@ struct WriteStaged {
   static auto Fields(auto& r) { return std::tie(r.offset, r.bytes); }
 };
 
-// Lets a shard serve after this cold start although its witness has not confirmed it (shard/core/check_in.h).
+// Lets a shard serve after this cold start without the usual confirmation by another shard that its data are current
+// (shard/core/check_in.h).
 struct Waive {
   static auto Fields(auto&) { return std::tie(); }
 };
@@ -85,22 +86,23 @@ struct ReadShared {
   static auto Fields(auto&) { return std::tie(); }
 };
 
-// Returns the Peers that the node would have after a restart, which rereads its configuration.
-// Fails if the configuration, the keys or a full disk would keep it from carrying out a ticket.
+// Returns the Peers options that the node would have after a restart, which rereads its configuration. Fails if the
+// configuration, the encryption keys or a full disk would keep the node from restarting with a Ticket.
 struct CheckRestart {
   bool needs_keys = true;  // False for a node whose data are replaced.
 
   static auto Fields(auto& r) { return std::tie(r.needs_keys); }
 };
 
-// Returns the node's newest users, as commands::EncodeUsers does. A barred node first applies its whole log.
+// Returns the node's newest ACL users, encoded by commands::EncodeUsers. A barred node (see Bar) first applies its
+// whole log.
 struct ReadUsers {
   static auto Fields(auto&) { return std::tie(); }
 };
 
 inline constexpr size_t kStagedPieceBytes = size_t{1} << 20;
 
-// The order is part of the wire format.
+// The order of the alternatives is part of the wire format.
 using Request = std::variant<Hello, Ask, Adopt, Bar, StageOwn, ReadStaged, WriteStaged, Waive,
                              ReadShared, CheckRestart, ReadUsers>;
 
@@ -117,16 +119,15 @@ class Nodes {
   }
 };
 
-// Greets the nodes, and returns their answers in the same order.
+// Sends `hello` to each address, and returns the answers in the same order.
 std::vector<Surveyed> Survey(Nodes& nodes, std::span<const Address> addresses,
                              const Hello& hello = {});
 // Sends CheckRestart. The error names the address. It is kBusy if the node is silent or restarting,
 // and otherwise kInvalidArgument.
 Result<Peers> SurveyRestart(Nodes& nodes, const Address& address, bool needs_keys);
-// Delivers a founding record to the nodes of its seats, at the addresses in `surveyed`. Succeeds
-// once the first seat has the record, because the founders also pass it to each other. If there is
-// a donor, only the donor is sent the record. It passes it on after it has begun the generation, so
-// that no node gives up its data before the donor has loaded its own.
+// Sends the founding `record` to the nodes in record.seats, at their addresses in `surveyed`. Succeeds once the first
+// of them has it, because the nodes also pass it to each other. If the record has a donor, only the donor is sent it.
+// The donor passes it on after loading its data, so that no other node gives up its own data before then.
 Status Deliver(Nodes& nodes, std::span<const Surveyed> surveyed, const Ticket& record);
 
 }  // namespace kiwi::identity

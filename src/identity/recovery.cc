@@ -18,8 +18,8 @@ bool Belongs(const NodeView& node, const raft::Membership& group) {
 
 bool HasData(const NodeView& node) { return node.disk == Disk::kIntact || node.last_index != 0; }
 
-// Returns true if the node cannot send a snapshot without first committing an entry: its state is
-// distrusted, or it is stuck at a record from before the generation that it has begun.
+// Returns true if the node cannot send a snapshot without first committing an entry: its state is distrusted, or a
+// poison record keeps it from applying the entries that precede its new generation.
 bool CannotShare(const NodeView& node) {
   return node.distrusted || (node.record && node.applied_index < node.membership.index);
 }
@@ -47,7 +47,7 @@ Result<raft::Membership> NewestMembership(std::span<const Surveyed> nodes,
   return newest;
 }
 
-// Returns the nodes that take part, the donor first.
+// Returns the nodes that take part in the recovery. The first one is the donor, whose data are kept.
 Result<std::vector<Surveyed>> ChooseFounders(const RecoveryRequest& request,
                                              std::span<const Surveyed> nodes,
                                              const raft::Membership& group) {
@@ -63,7 +63,8 @@ Result<std::vector<Surveyed>> ChooseFounders(const RecoveryRequest& request,
   const std::string why =
       silent == nodes.end() ? "" : " (" + silent->address.ToString() + ": " + silent->error + ")";
   if (founders.empty()) return Impossible("no node of the group answers" + why);
-  // Without the old cluster id, a silent node's disk can never be barred. So all nodes must answer, as for a founding.
+  // If no node knows the old cluster id, a silent node could never be told that its group has ended, so all must
+  // answer.
   if (group.cluster_id == 0 && silent != nodes.end())
     return Impossible("no node knows the cluster: start the others, or name a backup" + why);
   const auto chosen = [&request](const NodeView& node) {
@@ -83,7 +84,8 @@ Result<std::vector<Surveyed>> ChooseFounders(const RecoveryRequest& request,
   return founders;
 }
 
-// A node gets the id of the member at its address, except for a donor with a log, which keeps its own.
+// Adds each founder to record->seats. A founder gets the id of the old member at its address, except that a donor with
+// an intact disk keeps its own id.
 void AssignSeats(std::span<const Surveyed> founders, const raft::Membership& group, Entropy entropy,
                  Ticket* record) {
   for (const Surveyed& founder : founders) {
@@ -146,8 +148,8 @@ std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
       }
       all.push_back(std::move(node));
     }
-    // The first nodes that know their group decide which it is. PlanRecovery reports a
-    // disagreement.
+    // From now on, follow only the group that the first answers have named. If they name different groups, stop;
+    // PlanRecovery reports that.
     const Result<raft::Membership> newest = NewestMembership(all, wanted);
     if (!newest.ok()) return all;
     wanted = *newest;
@@ -157,7 +159,7 @@ std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
 bool CanGoOn(std::span<const Surveyed> nodes, const raft::Membership& group) {
   const Result<raft::Membership> newest = NewestMembership(nodes, group);
   if (!newest.ok()) return false;
-  std::set<uint64_t> able;              // Disk ids.
+  std::set<uint64_t> able;              // Disk ids of the members that can vote.
   const NodeView* candidate = nullptr;  // The voter with the best log, which all would vote for.
   for (const Surveyed& node : nodes) {
     if (!node.view || !SameShard(node.view->membership, *newest)) continue;
@@ -187,7 +189,7 @@ bool CanGoOn(std::span<const Surveyed> nodes, const raft::Membership& group) {
       candidate->membership.voters.size() > 1) {
     return false;
   }
-  // A candidate counts votes by the membership that it knows.
+  // The candidate counts votes by its own, possibly older membership, so it needs a quorum in that one too.
   return has_quorum(*newest) && candidate != nullptr && has_quorum(candidate->membership);
 }
 
@@ -248,7 +250,7 @@ Result<RecoveryPlan> Recover(Nodes& nodes, const RecoveryRequest& request,
                              const RecoveryPlan& confirmed, Entropy entropy,
                              FunctionRef<Status(RecoveryPlan&)> prepare) {
   const raft::Membership& successor = confirmed.record.membership;
-  // Bar the leader last, so that it has applied everything that the group has acknowledged.
+  // Send Bar to the leader last, so that it has applied everything that the group has acknowledged.
   std::vector<Surveyed> order = confirmed.founders;
   std::ranges::stable_partition(
       order, [](const Surveyed& node) { return node.view->leader != node.view->self.id; });

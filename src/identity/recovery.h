@@ -1,5 +1,5 @@
-// Ends a generation of a group, and founds the next. This is the only procedure that may lose
-// acknowledged writes.
+// Forced recovery: replaces a Raft group that cannot continue by a new one with a higher Membership::generation. One
+// node, the donor, supplies the data. This is the only procedure that may lose acknowledged writes.
 //
 // 1. Plan. The operator sees the losses, and consents.
 // 2. Bar every disk that answers, so that it acknowledges nothing more in the old generation.
@@ -24,33 +24,33 @@ namespace kiwi::identity {
 
 enum class Source : uint8_t {
   kSurvivors,  // The best log that remains, or the checkpoint of a damaged disk.
-  kFile,       // A file that the caller stages at the donor.
+  kFile,       // A file that the caller uploads to the donor (WriteStaged).
   kNothing,
 };
 
 struct RecoveryRequest {
-  // The group, with the newest generation and members known from elsewhere, such as a backup or the
-  // directory of shards. With cluster id 0, all nodes must belong to one group.
+  // The Raft group to recover, with the newest generation and members known from elsewhere, such as a backup or the
+  // directory of shards. If its cluster id is 0, all surveyed nodes must belong to one group.
   raft::Membership group;
   Source source = Source::kSurvivors;
-  raft::NodeId donor = raft::kNoNode;  // The survivor that the operator has chosen, if any.
+  raft::NodeId donor = raft::kNoNode;  // The operator's choice of the node whose data are kept.
   // Unix time in seconds. If two recoveries are unaware of each other, the later one wins, because its operator has
   // agreed to lose the nodes of the earlier one.
   uint32_t time_s = 0;
 };
 
 struct RecoveryPlan {
-  // The newest generation that any node knows. If it is later than the donor's, its writes are
-  // lost.
+  // The newest Membership::generation that any node knows. If the donor's data are of an earlier one, all writes of
+  // this generation are lost.
   uint64_t ended = 0;
-  // The founding record. Its first seat is the donor's. Absent members stay as learners without a disk, so that the
-  // group keeps contacting their addresses: it bars old disks there, and admits blank ones.
+  // The Ticket that founds the new group, with the donor first in `seats`. Absent members stay as learners, so that the
+  // group keeps contacting their addresses. It can then bar an old disk that returns there, or admit a blank one.
   Ticket record;
-  std::vector<Surveyed> founders;  // In the order of the seats.
-  // Members that do not answer, or whose address a foreign node has. They may still be serving, and
-  // must be stopped. If no node knows the members, these are the silent addresses, with id 0.
+  std::vector<Surveyed> founders;  // The nodes that take part, in the order of record.seats.
+  // Members that do not answer, or at whose address a node of another group answers. They may still be serving, and
+  // must be stopped. If no node knows the members, this lists the silent addresses, with id 0.
   std::vector<raft::Member> absent;
-  // With kSurvivors: writes that only these members have stored are lost. Sorted.
+  // With Source::kSurvivors: the sorted ids of members that may hold writes which the recovery loses.
   std::vector<raft::NodeId> lost_with;
 };
 
@@ -58,15 +58,15 @@ struct RecoveryPlan {
 // node of another group counts as one that does not answer.
 std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
                                   const raft::Membership& group);
-// Returns true if a majority of the newest generation is intact and can elect a leader, and no
-// member has diverged.
+// Returns true if the group needs no recovery: a majority of its newest generation is intact and can elect a leader,
+// and no member has diverged.
 bool CanGoOn(std::span<const Surveyed> nodes, const raft::Membership& group);
-// Returns kInvalidArgument if no node can be the donor.
+// Plans a recovery from the nodes' answers (step 1 above). Returns kInvalidArgument if no node can supply the data.
 Result<RecoveryPlan> PlanRecovery(const RecoveryRequest& request, std::span<const Surveyed> nodes,
                                   Entropy entropy);
-// Performs steps 2 to 4. `prepare` gets the final plan while the old disks are frozen. It adds the
-// record's commands; with kFile it also stages the file at the first founder, and sets its name.
-// Returns that plan, or kBusy if it would lose more than `confirmed`.
+// Performs steps 2 to 4 above, and returns the final plan, or kBusy if that would lose more than `confirmed`. Calls
+// `prepare` with the final plan while the old logs are frozen. `prepare` must add record.commands; with Source::kFile
+// it must also upload the file to the first founder, and set record.staged.
 Result<RecoveryPlan> Recover(Nodes& nodes, const RecoveryRequest& request,
                              const RecoveryPlan& confirmed, Entropy entropy,
                              FunctionRef<Status(RecoveryPlan&)> prepare);

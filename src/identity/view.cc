@@ -28,7 +28,7 @@ Status CheckMember(const raft::Member& member) {
   const std::string node = "node " + std::to_string(member.id);
   if (member.id == raft::kNoNode || member.id > std::numeric_limits<int64_t>::max())
     return {StatusCode::kInvalidArgument, "the id of " + node + " is out of range"};
-  // The port for clients is 0 with a Unix socket.
+  // A node that serves clients only on a Unix socket has a client host but port 0.
   const bool has_clients = !member.client_host.empty() || member.ClientPort(false) != 0;
   if (!member.Valid() || !IsReachableHost(member.raft_host) || member.raft_port == 0 ||
       (has_clients && !IsReachableHost(member.client_host))) {
@@ -93,7 +93,8 @@ std::string Condition::ToString() const {
 
 Condition ConditionOf(const NodeView& node) {
   if (node.barred_by != 0) {
-    // Only `kiwi-ctl recover` can tell whether the newer generation has begun. If it has, that advises `replace`.
+    // Advise `kiwi-ctl recover`, because only it can tell whether the newer generation has begun. If so, it suggests
+    // `replace`.
     return {State::kBarred,
             fmt::format("a recovery has ended generation {}, to which this disk belongs",
                         GenerationNumber(node.membership.generation)),

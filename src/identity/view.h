@@ -22,26 +22,28 @@ inline constexpr size_t kMembersMax = 1000;
 // The id of a new node may exceed the highest id so far by at most this much.
 inline constexpr raft::NodeId kIdStrideMax = 1'000'000;
 
-// Prefix of the name of a staged file that is for a clone, and so belongs to no cluster.
+// Name prefix of a staged file (NodeView::staged) that belongs to no cluster and seeds a new one (--restore-from).
 inline constexpr std::string_view kClonePrefix = "clone-";
 
 // Returns 64 unpredictable bits at each call.
 using Entropy = FunctionRef<uint64_t()>;
 
-// A generation consists of a time, a counter and random bits, and a later one compares higher. The
-// time orders generations that were begun independently. Operators see only the counter.
+// A generation (Membership::generation) identifies one life of a Raft group, from a founding or recovery to the next
+// recovery. It packs a time, a counter and random bits, and a later one compares higher. The time orders generations
+// that were begun independently. Operators see only the counter.
 inline constexpr int kGenerationRandomBits = 18;
 inline constexpr int kGenerationCounterBits = 14;
 inline uint64_t GenerationNumber(uint64_t generation) {
   return (generation >> kGenerationRandomBits) % (1U << kGenerationCounterBits);
 }
-// Returns a generation above `after`, with the next counter, even if `time_s`, the Unix time, is too low.
+// Returns a generation whose counter follows that of `after`. It compares higher than `after` even if `time_s`, the
+// Unix time in seconds, is too low.
 inline uint64_t NextGeneration(uint64_t after, uint32_t time_s, Entropy entropy) {
   const uint64_t now = uint64_t{time_s} << kGenerationCounterBits | GenerationNumber(after);
   return (std::max(after >> kGenerationRandomBits, now) + 1) << kGenerationRandomBits |
          entropy() >> (64 - kGenerationRandomBits);
 }
-// Returns a cluster id or a disk id: not 0, and small enough for a signed RESP integer.
+// Returns a random cluster id or disk id: not 0, and small enough for a signed RESP integer.
 inline uint64_t NewId(Entropy entropy) { return entropy() >> 1 | 1; }
 
 // The address of a node's raft.port. A node without one has port 0.
@@ -53,7 +55,7 @@ const raft::Member* FindMember(const raft::Membership& membership, const Address
 // Returns kInvalidArgument unless other nodes could reach a member with this record.
 Status CheckMember(const raft::Member& member);
 
-// Reserves member id `node` in a ticket for the disk with this address and this current disk id.
+// One node's place in a Ticket: reserves the member id `node` for the node that has this address and this disk id.
 struct Seat {
   raft::NodeId node = raft::kNoNode;
   Address address;  // As the node announces it.
@@ -63,18 +65,19 @@ struct Seat {
   bool operator==(const Seat&) const = default;
 };
 
-// A disk becomes a member only by taking a ticket. A founding record is a ticket that begins a
-// generation; a leader issues all others. Taking a ticket gives the disk a new id, the one in
-// `membership`, so no ticket works twice.
+// A one-time permission for the disks in `seats` to become members of a Raft group; there is no other way to join. A
+// ticket that begins a generation is called a founding record; a leader issues all others. Taking a ticket gives the
+// disk a new id, the one in `membership`, so no ticket works twice.
 struct Ticket {
   raft::Membership membership;
   std::vector<Seat> seats;
   // The member from which the others get the data. Without one, all begin empty.
   raft::NodeId donor = raft::kNoNode;
-  // The name of the donor's staged file. Without one, the donor keeps its log and its disk id.
+  // The name of the donor's file with the group's data (NodeView::staged). If empty, the donor keeps its log and its
+  // disk id.
   std::string staged;
   uint64_t hash_seed = 0;  // Only for a group that begins empty.
-  // The generation's first commands, in their logged form. They count as committed.
+  // The first commands of the new group, in their logged form. They count as committed.
   std::vector<std::vector<std::string>> commands;
   raft::LogIndex donor_index = 0;  // Minimum last index of a donor that keeps its log.
 
@@ -90,7 +93,7 @@ struct Ticket {
 };
 
 enum class Disk : uint8_t {
-  kBlank,    // has never taken a ticket
+  kBlank,    // has never been a member
   kEmpty,    // a member that waits for its group's data, perhaps after damage
   kIntact,   // has a checkpoint and a log
   kDamaged,  // cannot be opened
@@ -102,7 +105,7 @@ struct Peers {
   Address listed_as;            // This node's own entry in that list, if it has one.
   bool may_add = false;         // May become a new member, and not just replace one.
   bool bootstrap = false;       // raft.bootstrap.
-  bool first = false;           // Has the lowest id in the list.
+  bool first = false;           // This node has the lowest id in that list.
   bool cluster_enabled = false;
   uint64_t voters_max = 0;  // raft.replication-factor.
   bool sets_users = false;  // The configuration has a password or users.
@@ -119,32 +122,36 @@ struct NodeView {
   Peers peers;
   Disk disk = Disk::kBlank;
   raft::Membership membership;  // Cluster id 0 if the node is blank, or too damaged to know.
-  uint64_t barred_by = 0;       // The newest generation that has superseded this disk's, or 0.
-  bool removed = false;         // The group has removed this member, or has replaced its disk.
-  bool maybe_short = false;     // The log may lack entries that the node has acknowledged.
-  bool diverged = false;        // The node keeps committed entries that its leader lacks.
-  bool distrusted = false;      // The state differs from the group's, although the log does not.
+  // The newest generation that a recovery has announced in place of this disk's (see Bar), or 0.
+  uint64_t barred_by = 0;
+  bool removed = false;      // The group has removed this member, or has replaced its disk.
+  bool maybe_short = false;  // The log may lack entries that the node has acknowledged.
+  bool diverged = false;     // The node keeps committed entries that its leader lacks.
+  bool distrusted = false;   // The applied state differs from the group's; the log is intact.
   raft::NodeId leader = raft::kNoNode;
   raft::Term last_term = 0;
-  // If the disk is not intact: the index of a remaining checkpoint, or 0.
+  // The log's last index. If the disk is not intact: the index of a remaining checkpoint, or 0.
   raft::LogIndex last_index = 0;
   raft::LogIndex applied_index = 0;
-  std::string staged;  // The name of the staged file, which is equal for equal contents.
-  // The founding record, until the group has committed an entry. Founders get it from each other through this
-  // field. Includes the commands only for Hello::whole_record.
+  // The name of a file, in backup format, that can seed a new group (StageOwn). Equal contents have equal names.
+  std::string staged;
+  // The Ticket that founded the group, until the group has committed an entry. The founding nodes get it from each
+  // other through this field. Includes the commands only for Hello::whole_record.
   std::optional<Ticket> record;
-  std::optional<Address> caller;  // The address of a member that has recently called (IsCaller).
+  std::optional<Address> caller;  // A member that has recently sent a Hello (IsCaller).
   std::string damage;             // The error of a damaged disk.
   std::string shard;              // An encoded shard::ShardView, or nothing.
   // The shard that lists this blank node as a member, according to a recent call from another shard. 0: none.
   uint32_t called_as = 0;
-  // The log entry as of which ReadUsers returns the users, or 0. After damage it may be later than the checkpoint.
+  // Term and index of the log entry whose ACL users ReadUsers returns, or 0. After damage it may be later than the
+  // checkpoint.
   raft::Term users_term = 0;
   raft::LogIndex users_index = 0;
 
   bool blank() const { return disk == Disk::kBlank; }
   bool barred() const { return barred_by != 0 || removed; }
-  // Returns true if the node's membership cannot tell where its group is now.
+  // Returns true if the node has lost track of its group: it knows no cluster, was removed, or a recovery has replaced
+  // the group.
   bool adrift() const { return membership.cluster_id == 0 || barred(); }
   bool Valid() const;
   static auto Fields(auto& v) {
@@ -160,12 +167,12 @@ struct NodeView {
 inline bool SameShard(const raft::Membership& a, const raft::Membership& b) {
   return a.cluster_id != 0 && a.cluster_id == b.cluster_id && a.shard == b.shard;
 }
-// Returns the node's seat, or null.
+// Returns the Seat that matches the node's address and disk id, or null.
 const Seat* FindSeat(const Ticket& ticket, const NodeView& node);
-// Gives the node a seat and a new disk id as member `id`.
+// Adds the node to the ticket's seats and membership as member `id`, with a new disk id.
 void AddSeat(const NodeView& node, raft::NodeId id, Entropy entropy, Ticket* ticket);
 
-// A node's answer to a survey, or the reason why there is none.
+// A node's answer to Hello, or the reason why there is none.
 struct Surveyed {
   Address address;
   std::optional<NodeView> view;
@@ -180,7 +187,7 @@ enum class State : uint8_t {
   kWaiting,  // The node lacks something that may arrive by itself.
   kBlank,    // The node belongs to no group.
   kBehind,   // The node or its group lacks acknowledged writes.
-  kBarred,   // The group has moved on without the node.
+  kBarred,   // The node was removed, or a recovery has replaced its group.
 };
 
 std::string_view NameOf(State state);
@@ -200,7 +207,7 @@ struct Condition {
   bool operator==(const Condition&) const = default;
 };
 
-// Returns the condition of a node that is not blank. NextStep gives that of a blank one.
+// Returns whether a node that is not blank can serve, and why not. For a blank node, use NextStep.
 Condition ConditionOf(const NodeView& node);
 
 }  // namespace kiwi::identity

@@ -42,7 +42,8 @@ std::map<uint64_t, size_t> ChecksumJudge::CountVotes(const ChecksumSample& own,
   return votes;
 }
 
-// The verdict comes from the newest sample on which a majority agrees. Later differences can only be a dispute.
+// Searches backwards for the newest sample on which a majority agrees, and returns kDiverged if this node differs from
+// it. Differences in later samples, which have no majority, can only give kDisputed.
 ChecksumJudge::Verdict ChecksumJudge::Judge(const std::vector<ChecksumSample>& own,
                                             const std::vector<raft::NodeId>& voters,
                                             int64_t now_ms) {
@@ -71,7 +72,7 @@ ChecksumJudge::Verdict ChecksumJudge::Judge(const std::vector<ChecksumSample>& o
 bool ChecksumJudge::NeedsRestart(const ChecksumSample& latest, int64_t now_ms) const {
   return std::ranges::any_of(reports_, [&](const auto& known) {
     const ChecksumSample& theirs = known.second.report.samples.back();
-    // A node that has not reached the later restart's index may still restart there by itself.
+    // Require that both nodes have passed the later start index: a node that has not may still restart there itself.
     return IsWitness(known.first, now_ms) && theirs.since != latest.since &&
            std::max(theirs.since, latest.since) <= std::min(theirs.index, latest.index);
   });

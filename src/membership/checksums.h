@@ -27,7 +27,7 @@ struct ChecksumReport {
   static auto Fields(auto& r) { return std::tie(r.diverged, r.samples); }
 };
 
-// Does no I/O, reads no clock, and is not thread-safe.
+// Compares this node's checksums with the other members' reports. Does no I/O, reads no clock, and is not thread-safe.
 class ChecksumJudge {
  public:
   // A silent member's report is ignored after this time.
@@ -52,9 +52,9 @@ class ChecksumJudge {
   // Compares this node's samples, oldest first, with the reports. Call several times a second.
   Verdict Judge(const std::vector<keyspace::ChecksumSample>& own,
                 const std::vector<raft::NodeId>& voters, int64_t now_ms);
-  // Returns true if a member has restarted its checksum at another index, so that no values can be compared.
+  // Returns true if a member's checksum starts at another log index than `latest`, so the two cannot be compared.
   bool NeedsRestart(const keyspace::ChecksumSample& latest, int64_t now_ms) const;
-  // Returns true if the member's report counts: it is recent, and the member has not diverged.
+  // Returns true if the member's report takes part in comparisons: it is recent, and the member has not diverged.
   bool IsWitness(raft::NodeId member, int64_t now_ms) const;
 
  private:
@@ -80,9 +80,9 @@ class ChecksumExchange {
   // The transport must outlive every call.
   explicit ChecksumExchange(raft::Transport* transport) : transport_(transport) {}
 
-  // Members that cannot be reached miss the report.
+  // Sends the report to all members. Those that cannot be reached miss it.
   void Broadcast(const ChecksumReport& report);
-  // Ignores a malformed report.
+  // Stores a member's report for TakeReports. Ignores a malformed one.
   void OnMessage(raft::NodeId from, std::string_view payload) KIWI_EXCLUDES(mu_);
   // Returns the last report of each member that has sent one since the last call.
   std::map<raft::NodeId, ChecksumReport> TakeReports() KIWI_EXCLUDES(mu_);

@@ -11,7 +11,7 @@ namespace kiwi::membership {
 
 void LagTimes::AddSample(int64_t now_ms, raft::LogIndex last_index) {
   MutexLock lock(mu_);
-  // A new leader may have truncated this log.
+  // Drop samples beyond the end of the log, which a new leader may have truncated.
   while (!samples_.empty() && samples_.back().index > last_index) samples_.pop_back();
   if (!samples_.empty() && samples_.back().index == last_index) return;
   samples_.push_back({now_ms, last_index});
@@ -38,8 +38,8 @@ PeerLag LagTimes::LagOf(const raft::Core::PeerProgress& peer, int64_t heard_ms,
   MutexLock lock(mu_);
   raft::LogIndex has = peer.match;
   if (peer.match == 0) {
-    // The peer has acknowledged nothing to this leader. Its log ends no later than the leader's
-    // probe, and no later than this log did when the peer fell silent.
+    // The peer has acknowledged nothing to this leader, so estimate its log. That ends before the entry that the leader
+    // sends next, and no later than this node's log did when the peer fell silent.
     has = peer.next - 1;
     const auto silent = std::ranges::lower_bound(samples_, heard_ms, {}, &Sample::ms);
     if (heard_ms >= 0 && silent != samples_.end()) has = std::min(has, silent->index);

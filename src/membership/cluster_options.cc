@@ -29,7 +29,7 @@ Status RefuseItem(std::string_view what, std::string_view why) {
   return {StatusCode::kConfig, fmt::format("\"{}\" {}", what, why)};
 }
 
-// `whole` is the item that ends with `text`, for messages.
+// Parses host:port, and refuses wildcard hosts. Errors quote `whole`, the list item of which `text` is the end.
 Result<Address> ParseReachable(std::string_view text, std::string_view whole) {
   Result<Address> address = ParseAddress(text);
   if (!address.ok()) return RefuseItem(whole, "is not host:port with a port from 1 to 65535");
@@ -184,7 +184,8 @@ std::optional<Conflict> FindJoinConflict(const MemberOptions& o) {
                   "1 to 65535", kJoin};
 }
 
-// A secret must be long, because one recorded handshake lets an attacker guess it offline and then act as a node.
+// Demands a long raft.secret if other machines can reach the Raft port. One recorded handshake lets an attacker guess a
+// short secret offline, and then act as a node.
 std::optional<Conflict> FindSecretConflict(const MemberOptions& o) {
   constexpr size_t kSecretBytesMin = 32;
   if (o.port == 0 || o.insecure || IsLoopbackAddress(o.bind)) return std::nullopt;
@@ -468,7 +469,8 @@ identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self) {
 
 Result<raft::NodeId> ReadOwnId(const std::string& dir, raft::NodeId configured) {
   const Result<datadir::Identity> stored = datadir::ReadIdentity(dir);
-  if (!stored.ok() || !stored->ticket) return configured;  // The engine reports damage.
+  // Opening the engine reports a damaged identity file later.
+  if (!stored.ok() || !stored->ticket) return configured;
   if (configured == stored->node_id || configured == stored->configured_id) return stored->node_id;
   return Status(StatusCode::kConfig,
                 fmt::format("{} holds the data of node {}, and this is node {}: correct dir or "
@@ -498,7 +500,7 @@ void KeepHostName(const raft::Membership& stored, ClusterOptions* cluster) {
   std::vector<raft::PeerAddress> known = cluster->addresses;
   const raft::Member* record = stored.Find(self.id);
   if (record != nullptr) known.push_back({self.id, record->raft_host, record->raft_port});
-  // A name with another port belongs to a proxy, or to an earlier configuration.
+  // Use only a name with this node's port: one with another port belongs to a proxy, or to an earlier configuration.
   const auto named = std::ranges::find_if(known, [&self](const raft::PeerAddress& address) {
     return address.id == self.id && address.port == self.raft_port &&
            !IsNumericAddress(address.host);

@@ -18,7 +18,7 @@
 
 namespace kiwi::membership {
 
-// The options of a member as the configuration gives them. Their help is in MemberRows.
+// The options of a member as the configuration gives them. MemberRows has their descriptions.
 struct MemberOptions {
   raft::NodeId id = 0;
   std::string bind;
@@ -59,10 +59,11 @@ config::Rows MemberRows(MemberOptions& o);
 // Returns the first conflict among the options. The other functions that take MemberOptions require that there is none.
 std::optional<config::Conflict> FindConflict(const MemberOptions& o);
 
-// Parses "1@host:port,2@[::1]:port". Returns kConfig with the wrong item.
+// Parses a list like "1@host:port,2@[::1]:port". Returns kConfig, naming the malformed item.
 Result<std::vector<raft::PeerAddress>> ParseMembers(std::string_view text);
 
-// Returns the record that a node announces, given its ports for clients. The id is the configured one.
+// Returns the member record that this node announces. `port` and `tls_port` are its ports for clients. The id comes
+// from the configuration, not from the data directory.
 raft::Member MakeSelf(const MemberOptions& o, int port, int tls_port);
 // Returns the nodes that a blank node asks to admit it. The hosts of a NodeSet are left out: they change at run time.
 identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self);
@@ -75,7 +76,7 @@ struct NodeSetOptions {
   size_t size = 0;  // at start
 };
 
-// Returns kConfig unless the file holds a number from 3 to identity::kMembersMax.
+// Reads the number of nodes from raft.size-file. Returns kConfig unless it is from 3 to identity::kMembersMax.
 Result<size_t> ReadNodeSetSize(const std::string& path);
 
 // A cluster whose nodes share one configuration and differ only by the number in their host names,
@@ -90,7 +91,7 @@ class NodeSet {
   // Rereads the file, and keeps the old size if that fails. May block. Call on one thread.
   void Refresh();
 
-  // Returns true if the host fits the pattern, but its number is not below the size.
+  // Returns true if the host fits the pattern, but its number is size() or higher.
   bool IsSurplus(const std::string& host) const;
   // Returns the host names with the numbers 0 to size() - 1.
   std::vector<std::string> Hosts() const;
@@ -107,13 +108,13 @@ struct ClusterOptions {
   raft::SnapshotTransferOptions transfer;
   // Configured addresses (raft.initial-members), tried in turn with the recorded ones.
   std::vector<raft::PeerAddress> addresses;
-  // The newest membership that is known outside the log.
+  // The newest membership known at the start (Engine::remembered_membership). It may be newer than the log's.
   raft::Membership remembered;
   NodeSetOptions node_set;
   size_t voters_max = 0;  // Automatic promotion stops at this many voters; 0 means no limit.
 };
 
-// Fails if raft.size-file is unusable.
+// Builds the options of class Cluster from the configuration. Fails if raft.size-file is unusable.
 Result<ClusterOptions> MakeClusterOptions(const MemberOptions& o, const raft::Member& self);
 
 // Makes the node announce the host name under which its cluster knows it, because a name stays valid when the machine

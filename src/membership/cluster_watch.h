@@ -21,8 +21,8 @@
 
 namespace kiwi::membership {
 
-// Opens and closes the client gate, announces new leaders, and enforces min-replicas-to-write. It also hands over a shard
-// that this node cannot serve.
+// Lets this node accept or refuse clients (request::ClientGate), announces new leaders, and enforces
+// min-replicas-to-write. It also gives away the leadership of a shard that this node cannot serve.
 //
 // The first net loop calls Tick. One thread at a time calls UpdateGate. Any thread may call
 // SetMinReplicas.
@@ -35,10 +35,10 @@ class ClusterWatch {
 
   // Runs the periodic work of the cluster and the roster, and reacts to their changes.
   void Tick();
-  // Refuses clients until the restart, on a shard's node that lacks cluster-enabled. Any thread may call it.
+  // Refuses clients until a restart, because this node belongs to a shard but lacks cluster-enabled. Thread-safe.
   void RefuseAsShard() const;
-  // Opens the gate once this node has its cluster's data. If the node was removed, it closes the
-  // gate permanently and fails the requests that wait for the cluster.
+  // Refuses clients while this node is stuck at a log record that it cannot apply. If the node is barred from its
+  // cluster, also fails the requests that wait for the cluster.
   void UpdateGate();
   // Refuses writes while fewer than `count` other nodes and replicas are reachable. The node must
   // have started.
@@ -48,7 +48,7 @@ class ClusterWatch {
   void CountReplicas() KIWI_REQUIRES(replicas_mu_);
   // Transfers the leadership away, because a shard's node without cluster-enabled can vote but cannot serve clients.
   void HandOverShard();
-  // Sentinel clients may subscribe on any node, so each node tells only its own clients.
+  // Publishes +switch-master to this node's clients only, because every node does so for its own.
   void AnnounceLeader(const LeaderChange& change);
 
   Roster* const roster_;
@@ -59,7 +59,7 @@ class ClusterWatch {
   replication::ReplicationFeed* const feed_;
   IdentityService* const identity_;
   const LocalNode own_;
-  // Held until a count takes effect, so that a result for the old minimum cannot overwrite a newer one.
+  // Held while CountReplicas runs, so that its result for an old minimum cannot overwrite that for a newer one.
   Mutex replicas_mu_;
   int64_t min_replicas_ KIWI_GUARDED_BY(replicas_mu_) = 0;
   // Only HandOverShard uses these two fields. The time is monotonic.
@@ -69,9 +69,9 @@ class ClusterWatch {
 
 // Disconnects passive clients when this node has lost contact with its cluster.
 //
-// Subscribers, Redis replicas, and tracking or blocked clients send no request that could fail. They would miss
-// messages and jobs, and serve stale caches forever. The watch disconnects them, so that they drop their caches and
-// look for another node. It also tells the circuit breaker whenever there is no leader.
+// Subscribers, Redis replicas, and tracking or blocked clients send no request that could fail. On an isolated node
+// they would miss messages and jobs, and serve stale caches forever. Once disconnected, they drop their caches and look
+// for another node. This class also tells the circuit breaker whenever there is no leader.
 //
 // The class is not thread-safe.
 class IsolationWatch {
@@ -93,7 +93,7 @@ class IsolationWatch {
   connection::ClientRegistry* const clients_;
   request::Breaker* const breaker_;
   Clock* const clock_;
-  int64_t connected_ns_;  // When the node last knew a leader, or last disconnected those clients.
+  int64_t connected_ns_;  // When the node last knew a leader, or last disconnected clients.
 };
 
 }  // namespace kiwi::membership

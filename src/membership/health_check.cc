@@ -15,14 +15,15 @@ constexpr int64_t kFreshNs = 1000 * kNsPerMs;  // An answered probe is valid for
 constexpr int64_t kProbeIntervalNs = 250 * kNsPerMs;
 constexpr int64_t kWaitNs = 500 * kNsPerMs;  // Load balancers give up after a second.
 constexpr int64_t kReadyWaitNs = 50 * kNsPerMs;
-constexpr int64_t kPollIntervalNs = 5 * kNsPerMs;  // Lease renewals must be polled.
+// A lease renewal signals nothing, so waits poll.
+constexpr int64_t kPollIntervalNs = 5 * kNsPerMs;
 constexpr int64_t kStuckSyncNs = 2000 * kNsPerMs;
 constexpr int64_t kStuckCommitNs = 2000 * kNsPerMs;
 constexpr int64_t kStuckApplyMs = 10'000;  // A script may legitimately run for seconds.
 
 }  // namespace
 
-// Deletes itself when it is answered.
+// A linearizable read that records its success in ProbeResults. It deletes itself when it is answered.
 class HealthCheck::ReadProbe final : public raft::ReadWaiter {
  public:
   static void Start(raft::Node& node, std::shared_ptr<ProbeResults> results, int64_t now_ns) {
@@ -54,7 +55,7 @@ std::string HealthCheck::FindLocalFault() const {
            "elect a leader that repairs it";
   }
   if (local_.engine->snapshots().disputed()) return "a divergence alarm refuses writes";
-  // A node that is only short of space must stay in service, so that clients can delete keys.
+  // Low disk space alone is no fault: the node must stay in service, so that clients can delete keys.
   if (node.storage_failed()) return "the Raft log cannot be written: " + node.storage_error();
   if (const int64_t age_ns = node.log_writer().sync_age_ns(); age_ns > kStuckSyncNs) {
     return "the disk of the Raft log has not finished a write for " +
@@ -75,7 +76,7 @@ void HealthCheck::ObserveCommits(const raft::NodeStatus& status) {
     stalled_since_ns_ = local_.clock->MonotonicNs();
 }
 
-// Describes a stalled commit, or returns "". Followers may answer heartbeats and yet be unable to store entries.
+// Describes a stalled commit, or returns "". This catches followers that answer heartbeats but cannot store entries.
 std::string HealthCheck::FindStuckCommit() const {
   const raft::LogIndex commit_index = local_.node().GetStatus().commit_index;
   const int64_t now_ns = local_.clock->MonotonicNs();

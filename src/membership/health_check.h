@@ -32,9 +32,9 @@ class HealthCheck {
   // Describes why this node accepts no writes, as far as it knows without asking others, or returns
   // an empty string. On the leader this includes writes that do not commit. Never waits.
   std::string FindLocalFault() const KIWI_EXCLUDES(mu_);
-  // Returns true if this node knows a leader, has caught up with it, and counts towards a majority.
-  // /readyz shows the result. Unlike FindFault, it ignores later lag, because load must not take
-  // all followers out of service. Waits at most 50 ms, and at most four times per second.
+  // Returns true if this node knows a leader, has caught up with it once, and counts towards a majority. /readyz shows
+  // the result. Unlike FindFault, it ignores later lag, because load must not take all followers out of service. It
+  // waits for at most 50 ms, and does so at most four times per second.
   bool IsReady() KIWI_EXCLUDES(mu_);
   // Measures how long commits have stalled. Call a few times per second on the leader.
   void ObserveCommits(const raft::NodeStatus& status) KIWI_EXCLUDES(mu_);
@@ -42,7 +42,7 @@ class HealthCheck {
   // Returns the reply to a follower's kHealthKind request, with this node's write fault, if any.
   // Never waits.
   std::string Answer(std::string_view question) const;
-  // Handles the leader's reply. Never waits.
+  // Handles the leader's reply to a kHealthKind request. Never waits.
   void OnAnswer(raft::NodeId from, std::string_view answer);
 
  private:
@@ -62,15 +62,16 @@ class HealthCheck {
 
   std::string FindStuckCommit() const KIWI_EXCLUDES(mu_);
   bool HasFinalRole() const;
-  // Returns false if the last probes were sent too recently.
+  // Starts a linearizable read and, on a follower, asks the leader about writes. Does nothing and returns false if the
+  // last probes were sent too recently.
   bool SendProbes(int64_t now_ns, raft::NodeId leader);
 
   const LocalNode local_;
   const std::shared_ptr<ProbeResults> results_ = std::make_shared<ProbeResults>();
-  std::atomic<int64_t> unready_ns_{kNever};  // monotonic time of IsReady's last fault
+  std::atomic<int64_t> unready_ns_{kNever};  // Monotonic time at which IsReady last found a fault.
   mutable Mutex mu_;
   int64_t asked_ns_ KIWI_GUARDED_BY(mu_) = kNever;
-  // The commit index at which entries are waiting (0: none are), and since when.
+  // The commit index while later entries are uncommitted, or else 0, and the time at which that value last changed.
   raft::LogIndex stalled_commit_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t stalled_since_ns_ KIWI_GUARDED_BY(mu_) = 0;
 };

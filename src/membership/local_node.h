@@ -26,7 +26,7 @@ struct LocalNode {
     node().driver().Retire();
     if (cluster != nullptr) cluster->Disconnect();
   }
-  // Returns kUnavailable without a raft.port.
+  // Returns `cluster`, or kUnavailable if this node has no raft.port.
   Result<Cluster*> RequireCluster() const {
     if (cluster != nullptr) return cluster;
     return Status(StatusCode::kUnavailable,

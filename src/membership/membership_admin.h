@@ -16,7 +16,7 @@ struct MemberReport {
   Address raft;
   Address client;
   std::string role;        // "leader", "voter" or "learner".
-  bool connected = false;  // True for this node.
+  bool connected = false;  // Always true for this node itself.
   int64_t last_contact_ms =
       -1;  // The time since its last message: 0 for this node, and -1 if unknown.
   // Only the leader knows the following fields. Elsewhere they are empty or -1.
@@ -62,9 +62,9 @@ class MembershipAdmin {
   MembershipAdmin(const LocalNode& local, const HealthCheck* health, IdentityService* identity,
                   std::function<void()> request_restart);
 
-  // With `tls`, the addresses for clients are those of the TLS ports.
+  // Returns the state of the cluster for RAFT.STATUS. With `tls`, the addresses for clients are those of the TLS ports.
   ClusterReport Report(bool tls);
-  // Returns once another node leads. An `id` of 0 picks the voter with the longest log.
+  // Transfers the leadership to `id`, or with 0 to the voter with the longest log. Waits until another node leads.
   Status TransferLeader(uint64_t id);
   // Adds a learner, which is promoted once it has caught up. If `client.port` is 0, the node announces its address.
   Status AddNode(uint64_t id, const Address& raft, const Address& client);
@@ -75,7 +75,7 @@ class MembershipAdmin {
   Status SetAddress(uint64_t id, const Address& raft);
   // Serves an encoded identity::Request on a node without a raft port.
   Result<std::string> Call(std::string_view request);
-  // Voids the record INDEX:RECORD, at which this leader is stuck.
+  // Skips (voids) the log record at `position`, given as INDEX:RECORD, which this leader is unable to apply.
   Status Void(std::string_view position);
 
  private:

@@ -25,7 +25,7 @@ constexpr raft::LogIndex kPromoteLag = 1000;
 constexpr int64_t kContactMs = 1500;
 constexpr int64_t kCommitMs = 10'000;
 constexpr int64_t kTransferMs = 5'000;
-// The leader appends some changes by itself, so a request waits this long for a pending one.
+// A request waits this long for a pending membership change to end, because the leader also proposes changes itself.
 constexpr int64_t kBusyWaitMs = 500;
 // A leader that steps down waits this long for its successor to commit an open change.
 constexpr int64_t kAfterLeadingMs = 1000;
@@ -43,8 +43,8 @@ raft::ConfChange OneStep(raft::ConfChangeType type, const raft::Member& member) 
   return change;
 }
 
-// Returns the reported record. A node without a TCP port for clients keeps the client address that an
-// operator may have set.
+// Returns the record that a node has reported. If it has no TCP port for clients, the client address is taken from
+// `known`, because an operator may have set it.
 raft::Member Merged(const raft::Member& known, raft::Member reported) {
   if (reported.ClientPort(false) == 0) {
     reported.client_host = known.client_host;
@@ -53,7 +53,7 @@ raft::Member Merged(const raft::Member& known, raft::Member reported) {
   return reported;
 }
 
-// FORCE does not override this check, because a cluster without a majority cannot undo the change.
+// Returns kNoQuorum without a reachable majority. FORCE does not override this, since the change could not be undone.
 Status CheckMajority(size_t reachable, size_t voters) {
   if (2 * reachable > voters) return {};
   return {StatusCode::kNoQuorum, "only " + std::to_string(reachable) + " of " +
@@ -107,7 +107,7 @@ void MembershipManager::Maintain(const raft::NodeStatus& status) {
   PromoteCaughtUp(status);
 }
 
-// Proposes one update at a time. The next call repeats an update that fails.
+// Proposes to store one member record that differs from the membership. The next call repeats an update that fails.
 void MembershipManager::UpdateRecords(const raft::Membership& membership) {
   const std::optional<raft::Member> member = NextUpdate(membership);
   if (!member) return;
@@ -124,9 +124,9 @@ std::optional<raft::Member> MembershipManager::NextUpdate(
   for (const raft::Member& record : records) {
     const raft::Member* const known = membership.Find(record.id);
     if (known == nullptr) continue;
-    // Ignore a record from another disk (incarnation): that disk must first be admitted with a ticket.
+    // Ignore a record from another disk (incarnation): the leader must first admit that disk as a member.
     if (known->incarnation != record.incarnation) continue;
-    // Skip a node that was downgraded below the cluster's level: Raft would refuse its record,
+    // Skip a node that was downgraded below the cluster's feature level: Raft would refuse its record on every call,
     // which would block all other updates.
     if (!raft::CheckFeatureLevel(membership.FeatureLevel(), record.feature_level).ok()) continue;
     if (const raft::Member merged = Merged(*known, record); merged != *known) return merged;
@@ -146,9 +146,8 @@ void MembershipManager::PromoteCaughtUp(const raft::NodeStatus& status) {
   }
 }
 
-// Removes a member only if it is both beyond the set's size and silent. A silent member may be
-// restarting, and this node's copy of the size file may be stale. Removing a silent member cannot
-// cost the majority.
+// Removes a member only if it is both beyond raft.size-file and silent. Neither is enough alone: a silent member may be
+// restarting, and this node's copy of the file may be stale. Removing a silent member cannot cost the majority.
 void MembershipManager::RemoveSurplus(const raft::NodeStatus& status) {
   for (const raft::Member& member : status.membership.members) {
     if (!set_->IsSurplus(member.raft_host) || IsReachable(status, member.id)) continue;
@@ -174,7 +173,7 @@ Status MembershipManager::PutLearner(raft::Member member) {
   KIWI_RETURN_IF_ERROR(now.Find(member.id) == nullptr ? CheckNewMember(now, member)
                                                       : CheckAddressIsFree(now.members, member));
   KIWI_RETURN_IF_ERROR(CheckMember(member));
-  // Operators give no feature level, so assume the cluster's. This is safe: an older build gets no ticket.
+  // Operators give no feature level, so assume the cluster's. That is safe, because an older build is not admitted.
   if (member.feature_level == 0) member.feature_level = now.FeatureLevel();
   return ProposeAndWait(OneStep(raft::ConfChangeType::kAddLearner, member));
 }
@@ -214,8 +213,7 @@ Status MembershipManager::PrepareToLose(raft::NodeId id, bool force) {
     if (remaining == 0) return Invalid(Named(id) + " is the only voter");
     KIWI_RETURN_IF_ERROR(CheckMajority(ReachableVoters(status, id), remaining));
   }
-  // A leader that removes itself leaves the cluster without a leader until an election timeout
-  // ends.
+  // Hand over first: a leader that removes itself leaves the cluster without a leader until an election timeout ends.
   if (id == options_.self.id) {
     const Status handed = HandOver(raft::kNoNode);
     if (handed.ok()) return NotLeader();
@@ -255,7 +253,7 @@ Status MembershipManager::SetAddress(raft::NodeId id, const Address& address) {
   addresses_->AddRecord(moved);
   KIWI_LOG(kInfo, "an operator has set the address of a member node={} address={}", id,
            address.ToString());
-  // Reaching the member may allow an election. The new leader then records the address.
+  // Without a leader, only this node uses the address. That may allow an election, whose winner records the address.
   return leading ? ProposeAndWait(OneStep(raft::ConfChangeType::kUpdate, moved)) : Status();
 }
 
@@ -317,7 +315,7 @@ bool MembershipManager::Await(int64_t timeout_ms, FunctionRef<bool()> done) {
   const int64_t deadline_ns = clock_->MonotonicNs() + timeout_ms * kNsPerMs;
   while (!done()) {
     if (stopping_ || clock_->MonotonicNs() > deadline_ns) return false;
-    node_->ApplyCommitted(MayBlock::kYes);  // This thread may be the only worker.
+    node_->ApplyCommitted(MayBlock::kYes);  // Apply here, since this may be the only worker.
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
   return true;
@@ -331,12 +329,12 @@ Status MembershipManager::ProposeAndWait(const raft::ConfChange& change) {
   });
   if (proposed.status().code() == StatusCode::kNotLeader) return NotLeader();
   KIWI_RETURN_IF_ERROR(proposed.status());
-  // A node stuck at a poison record applies membership changes without advancing its applied index.
+  // A node stuck at a record that it cannot apply still applies membership changes, without advancing applied_index.
   const auto applied = [&] {
     return node_->applied_index() >= proposed->index ||
            (node_->poison().holds() && node_->membership().index >= proposed->index);
   };
-  // Until the change is on this node's disk, a restart could need the vote of a removed node.
+  // Also wait until the change is on this node's disk. Until then, a restart could need the vote of a removed node.
   const auto stored = [&] {
     const Result<raft::InitialState> log = log_->GetInitialState();
     return log.ok() && log->membership.index >= proposed->index;

@@ -33,32 +33,32 @@ class MembershipManager {
 
   MembershipManager(const ClusterOptions* options, const Collaborators& collaborators);
 
-  // Stores the records that members have reported, promotes learners that have caught up, and
-  // removes members that a set has dropped. Call a few times per second on the leader. Never waits.
+  // Stores the records that members have reported, promotes learners that have caught up, and removes stopped members
+  // beyond raft.size-file. Call a few times per second on the leader. Never waits.
   void Maintain(const raft::NodeStatus& status);
 
   // The following methods wait until this node has applied the change. They return kNotLeader
   // on a follower, kBusy while another change is in progress, and kAborted if the outcome is unknown.
 
-  // Adds a learner that is not bound to a disk yet. A blank node at its address then asks for a ticket.
+  // Adds a learner that is not bound to a disk yet. A blank node at its address then asks to take this place.
   Status AddNode(const raft::Member& member);
-  // Adds a learner, or demotes a member to one, with the disk in `member`. The acknowledgements and
-  // votes of its old disk no longer count. Maintain promotes it later.
+  // Adds a learner, or demotes a member to one, and binds it to the disk that member.incarnation identifies. The
+  // acknowledgements and votes of its old disk no longer count. Maintain promotes it later.
   Status PutLearner(raft::Member member);
-  // Checks that a majority of the other voters is reachable. If `id` is the leader itself, it hands
-  // over and returns kNotLeader, so that the caller asks the next leader. With `force`, a failed
-  // handover is ignored.
+  // Prepares to remove or replace member `id`: checks that a majority of the other voters is reachable. If `id` is this
+  // leader, hands over and returns kNotLeader, so that the caller asks the next leader. With `force`, a failed handover
+  // is ignored.
   Status PrepareToLose(raft::NodeId id, bool force);
   // Makes a learner a voter, if a majority of the voters would be reachable. Without `force`, the
   // learner must have caught up, and the cluster must need another voter.
   Status PromoteNode(raft::NodeId id, bool force);
-  // Removes a member after PrepareToLose.
+  // Removes a member, if PrepareToLose allows it.
   Status RemoveNode(raft::NodeId id, bool force);
   // Sets the address of a member that cannot report it. Without a leader, only this node uses the
   // address, which may be enough to elect one.
   Status SetAddress(raft::NodeId id, const Address& address);
 
-  // Waits until another node leads: `to`, or with kNoNode any voter. Returns kAborted if none takes over.
+  // Transfers the leadership to `to`, or with kNoNode to any voter, and waits. Returns kAborted if no node takes over.
   Status HandOver(raft::NodeId to);
   // Returns kNotLeader, with the leader's address in the message.
   Status NotLeader() const;

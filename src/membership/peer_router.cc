@@ -37,20 +37,20 @@ Status PeerRouter::Forward(raft::NodeId leader, std::string proposals) {
 }
 
 void PeerRouter::AnswerForward(raft::NodeId origin, std::string answer) {
-  // If the stream is broken, the origin notices that and does not wait for the answer.
+  // Ignore a send error: the origin notices the broken stream, and stops waiting for the answer.
   (void)parts_.transport->SendService(origin, kForwardAnswerKind, std::move(answer));
 }
 
 void PeerRouter::MembersChanged(const raft::Membership& changed) {
-  // The first snapshot may be older than the membership in this node's ticket.
+  // A new node's first snapshot may have an older membership than the one that admitted it, so use the newer one.
   const raft::Membership& membership = datadir::NewerMembership(changed, options_.remembered);
   parts_.removal->OnMembership(membership);
   parts_.addresses->SetMembership(membership, parts_.removal->removed());
 }
 
 void PeerRouter::BroadcastTime(int64_t leader_us) {
-  // The caller holds the node's lock, so the list of members comes from the transport. A member that
-  // misses this message gets the next one.
+  // Take the peers from the transport, because the caller holds the Raft node's lock. Send errors are ignored: a member
+  // that misses this message gets the next one.
   for (const raft::PeerLinkStats& link : parts_.transport->stats()) {
     (void)parts_.transport->SendService(link.id, kTimeKind, Encode(leader_us));
   }
@@ -143,7 +143,7 @@ void PeerRouter::OnServiceUp(raft::NodeId peer) {
   parts_.node->proposer().Unblock();
   parts_.pubsub->OnPeerUp(peer);
   parts_.addresses->SendRecords(peer);
-  // A node that was down during its removal has missed the leader's notice.
+  // Tell a removed peer of its removal: if it was down at the time, it has missed the leader's notice.
   if (const raft::Membership now = parts_.node->membership(); WasRemoved(now, peer))
     (void)parts_.transport->SendService(peer, kRemovedKind, Encode(now));
 }

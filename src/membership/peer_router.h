@@ -51,7 +51,7 @@ class PeerRouter final : public raft::Peers,
                          public raft::SnapshotHost,
                          public raft::SnapshotWire {
  public:
-  // All of these must exist while messages flow. The constructor does not use them.
+  // The collaborators must exist while messages flow. The constructor only stores the pointers.
   struct Collaborators {
     raft::Node* node;
     raft::Storage* log;

@@ -21,7 +21,7 @@ class RemoteNodes final : public identity::Nodes {
 
   std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
                                             const identity::Request& request) override;
-  // Does not wait. `done` is called as by Calls::Call. `peer` is the member at the address, if any.
+  // Sends a request without waiting. `done` is called as by Calls::Call. `peer` is the member at `to`, or kNoNode.
   void Send(const Address& to, raft::NodeId peer, const identity::Request& request,
             std::function<void(Result<std::string>)> done);
 

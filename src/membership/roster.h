@@ -26,19 +26,19 @@ struct LeaderChange {
 
 class Roster {
  public:
-  // Clients reach this node at `own`, and ask SENTINEL for `sentinel_name`.
+  // `own` is the address at which clients reach this node. `sentinel_name` is the master name in SENTINEL commands.
   Roster(const LocalNode& local, ClientAddress own, bool cluster_enabled,
          std::string sentinel_name);
 
   bool cluster_enabled() const { return cluster_enabled_; }
   const std::string& sentinel_name() const { return sentinel_name_; }
-  // Thread-safe. The ports are as in ClientAddress.
+  // Sets this node's ports for clients, with the meanings that they have in ClientAddress. Thread-safe.
   void SetOwnPorts(int port, int tls_port) {
     own_port_ = port;
     own_tls_port_ = tls_port;
   }
-  // Call a few times per second, on one thread. Returns each change from one known leader to
-  // another once.
+  // Returns the old and the new leader's address, once after each change of the leader. Call a few times per second, on
+  // one thread.
   std::optional<LeaderChange> Maintain();
   // Thread-safe.
   commands::ClusterState Describe() const;
@@ -53,7 +53,7 @@ class Roster {
   std::atomic<int> own_tls_port_;
   const bool cluster_enabled_;
   const std::string sentinel_name_;
-  // While there is no leader, clients see the previous one as failed, as in Redis.
+  // The last known leader. While there is no leader, clients see this one as failed, as in Redis.
   mutable std::atomic<raft::NodeId> last_leader_{raft::kNoNode};
   ClientAddress last_address_;  // of the last leader; used only by Maintain
 };

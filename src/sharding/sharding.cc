@@ -90,16 +90,18 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
                        .view = [this] { return identity_.View(); }}),
       balancer_(local(), {.reports = [this] { return directory_.reporter().Reports(); },
                           .policy = [server] { return server->config->Read(ShardRows).policy; }}),
-      check_in_(local(), {.bar = [this](const identity::Bar& bar) { (void)identity_.Serve(bar); },
-                          .on_condition =
-                              [this](const identity::Condition& condition) {
-                                serving_ = condition.state == identity::State::kServing;
-                                node_.gate->Set(request::ClientGate::kShard, condition);
-                              },
-                          // A thread that cannot start now is tried again at the next call.
-                          .on_sharded = [this] { (void)StartServices(); }}) {
+      check_in_(
+          local(),
+          {.bar = [this](const identity::Bar& bar) { (void)identity_.Serve(bar); },
+           .on_condition =
+               [this](const identity::Condition& condition) {
+                 serving_ = condition.state == identity::State::kServing;
+                 node_.gate->Set(request::ClientGate::kShard, condition);
+               },
+           // Ignore errors: the next call of on_sharded retries the threads that failed to start.
+           .on_sharded = [this] { (void)StartServices(); }}) {
   directory_.reporter().SetVitals([this] { return agent_.vitals(); });
-  // A recovery must know which slots and users are left on a disk that has lost its log.
+  // If this node has lost its log, report the slots and users that are left on its disk: a recovery needs them.
   const keyspace::Records& spared = node.engine->spared_records();
   identity_.SetShardView([this, state = commands::LoadShardState(spared),
                           version = commands::SharedVersion(spared)](bool intact) {
@@ -117,7 +119,7 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
 }
 
 Status Sharding::Start() {
-  KIWI_RETURN_IF_ERROR(agent_.Start());  // A blank node needs it, to be a spare.
+  KIWI_RETURN_IF_ERROR(agent_.Start());  // Even a blank node needs the agent, to be a spare.
   KIWI_RETURN_IF_ERROR(directory_.Start());
   if (sharded()) KIWI_RETURN_IF_ERROR(StartServices());
   return check_in_.Start(identity_.View().peers.bootstrap);
@@ -155,7 +157,7 @@ ShardFigures Sharding::ReadFigures() {
 }
 
 std::string Sharding::OwnerAddress(uint16_t slot, bool tls) const {
-  // A redirect to this shard itself would send the client in a circle.
+  // Return no address if the directory names this shard, because the redirect would send the client in a circle.
   const std::shared_ptr<const ShardState> state = store_.state();
   if (state->directory.slots.At(slot).owner == state->id) return {};
   const std::optional<NodeInfo> owner = router_.OwnerOf(slot);
@@ -207,7 +209,7 @@ constexpr std::pair<Phase, std::string_view> kRunningPhases[] = {
     {Phase::kReady, "ready"},   {Phase::kCommitted, "committed"}, {Phase::kAborting, "aborting"},
 };
 
-// A shard that was removed has an empty summary.
+// Returns the summary of this node's shard, or an empty one if the shard was removed.
 ShardSummary OwnSummary(const KnownShards& known) {
   const auto own = std::ranges::find(known.summaries, known.state->id, &ShardSummary::id);
   return own == known.summaries.end() ? ShardSummary() : *own;

@@ -44,7 +44,7 @@ struct ShardFigures {
 
 class Sharding {
  public:
-  // Adds itself to `server`, which must outlive it.
+  // Registers this object in `server`, which must outlive it.
   Sharding(const membership::LocalNode& node, commands::ServerView* server);
 
   // Call this after the cluster has started.

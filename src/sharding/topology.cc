@@ -55,7 +55,7 @@ std::string Line(std::string_view name, uint64_t value) {
   return Line(name, std::to_string(value));
 }
 
-// The last four decimal digits of an epoch are the shard's number, and the others are its term.
+// Returns the config epoch that clients see: the shard's term, followed by four decimal digits of its number.
 uint64_t EpochOfShard(shard::ShardId id, uint64_t term) { return term * 10'000 + id % 10'000; }
 
 ClusterState DescribeOtherShard(const shard::ShardInfo& info, const shard::ShardSummary& summary,
@@ -80,7 +80,7 @@ ClusterState DescribeOtherShard(const shard::ShardInfo& info, const shard::Shard
   return cluster;
 }
 
-// Makes a node the master if the leader or its address is unknown. That node redirects the clients.
+// Shows some node as the master if the leader or its address is unknown. That node then redirects the clients.
 void EnsureMaster(ClusterState& cluster) {
   if (cluster.leader() != nullptr && cluster.leader()->reachable()) return;
   const auto merit = [](const ClusterNode& node) {

@@ -9,7 +9,7 @@
 namespace kiwi::shard {
 namespace {
 
-// Returns what the subject lacks, or null.
+// Describes a change that `knower` has seen but `subject` lacks, or returns null if there is none.
 const char* FindLoss(const Standing& subject, const Standing& knower, const ShardInfo* listed) {
   const ShardInfo& shard = subject.shard;
   const Directory& known = knower.state.directory;
@@ -77,7 +77,8 @@ std::vector<Address> PlacesOfCopies(const Standing& subject, const Directory& di
   return places;
 }
 
-// A former member may keep running without knowing that it was removed, but it does not lead.
+// A node belongs to a copy if it has the id of `subject`'s leader, or leads from an address that `subject` does not
+// list. A follower at such an address proves nothing: it may be a former member that has not learned of its removal.
 identity::Condition JudgeCopies(const Standing& subject, const Directory& directory,
                                 std::span<const identity::Surveyed> nodes) {
   for (const identity::Surveyed& node : nodes) {

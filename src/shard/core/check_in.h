@@ -27,10 +27,10 @@ namespace kiwi::shard {
 // Returns the witness of shard `id`: shard 1, or for shard 1 the next lowest shard. Returns kNoShard if there is none.
 ShardId WitnessOf(ShardId id, const Directory& directory);
 
-// A leader's statement about its shard, made after it has applied everything committed.
+// A leader's description of its shard for a check-in, taken after it has applied all committed entries.
 struct Standing {
   uint64_t cluster_id = 0;
-  ShardInfo shard;  // The entry that the directory should have.
+  ShardInfo shard;  // The entry that the directory should have for this shard.
   ShardState state;
   uint64_t node = 0;  // The leader.
   uint64_t run = 0;   // Random for each start of the leader's process.
@@ -44,7 +44,7 @@ struct Standing {
   bool operator==(const Standing&) const = default;
 };
 
-// The content of identity::NodeView::shard.
+// The shard-related part of a node's self-description, encoded in identity::NodeView::shard.
 struct ShardView {
   ShardState state;  // as applied on this node
   uint64_t users_version = 0;
@@ -57,16 +57,16 @@ struct ShardView {
   }
 };
 
-// Judges `subject` by what another shard, `knower`, knows. Returns kServing if it is confirmed, and otherwise kWaiting,
-// kBehind or kBarred. A cold `knower` may itself be an older copy, so it confirms only the shard that is its witness.
-// Take `subject` no earlier than `knower`, or it may look outdated. A witness logs UpdateShard before it
-// confirms, and a confirmed shard takes newer users from it before it serves.
+// Checks the shard `subject` against the knowledge of another shard, `knower`. Returns kServing if `subject` is
+// confirmed, and otherwise kWaiting, kBehind or kBarred. A cold `knower` may itself be an older copy, so it confirms
+// only the shard that is its witness. Take the Standing `subject` no earlier than `knower`, or it may look outdated.
+// Before `subject` serves, its witness must log UpdateShard, and `subject` must take any newer users from the witness.
 identity::Condition Judge(const Standing& subject, const Standing& knower);
 
 // Returns why the node cannot be a spare, or an empty string.
 std::string WhyNoSpare(const identity::NodeView& node);
 
-// Returns the addresses at which the witness must look for another copy of `subject`.
+// Returns the addresses at which the witness shard must look for another running copy of the shard `subject`.
 std::vector<Address> PlacesOfCopies(const Standing& subject, const Directory& directory);
 // Returns kBarred if one of the nodes belongs to another copy of `subject`, and otherwise kServing.
 // A cold `subject` gets kWaiting if most of its listed voters are silent, because they may be the

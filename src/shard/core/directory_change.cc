@@ -101,7 +101,7 @@ Status ApplyChange(ShardState& state, const ForgetShard& change) {
   Directory merged = change.directory;
   merged.Merge(state.directory);
   KIWI_RETURN_IF_ERROR(CheckUnused(state, merged.slots, change.shard));
-  // A shard must not leave with epochs that the first shard has yet to learn.
+  // A shard must not leave while it knows slot epochs that shard 1 lacks, because they would be lost with it.
   if (change.shard == state.id && merged.slots != change.directory.slots)
     return DirectoryHasChanged();
   state.directory = std::move(merged);
@@ -109,8 +109,9 @@ Status ApplyChange(ShardState& state, const ForgetShard& change) {
   return {};
 }
 
-// The new epoch is at least the generation, whose high bits are a time, so it outranks earlier recoveries that this
-// shard does not know of. If a clock was wrong, kEpochGap still puts it above the epochs of all migrations.
+// Raises the epoch of the owned slots to at least the generation id. That id begins with a timestamp, so it exceeds the
+// epochs of earlier recoveries that this shard does not know of. If a clock was wrong, kEpochGap still puts the new
+// epoch above those of all migrations.
 Status ApplyChange(ShardState& state, const SettleSlots& /*change*/) {
   constexpr uint64_t kEpochGap = 1'000'000;
   if (!std::exchange(state.unsettled, false)) return {};
@@ -133,7 +134,7 @@ Status EditDirectory(ShardState& state, const ListShard& change) {
   const ShardInfo& shard = change.entry;
   if (shard.id == kNoShard || shard.nodes.empty())
     return Refusal("the entry of " + ShardName(shard.id) + " is malformed");
-  // A shard 1 that was restored from a backup has forgotten the numbers that it reserved later.
+  // Raise last_id, because a shard 1 that was restored from a backup has forgotten the numbers it reserved later.
   directory.last_id = std::max(directory.last_id, shard.id);
   if (directory.Find(shard.id) == nullptr) directory.Put(shard);
   return {};

@@ -1,14 +1,13 @@
 // Pure functions by which a shard's log changes the directory, or its copy of it.
 //
-// Adding a shard takes two entries. The first shard reserves a number, founds a group of blank
-// nodes under it, and then lists it. An unlisted shard neither serves nor gets slots, so the steps
+// Adding a shard takes two log entries. Shard 1 reserves a number (ReserveShardId), founds a Raft cluster of blank
+// nodes under that number, and then lists it (ListShard). An unlisted shard neither serves nor gets slots, so the steps
 // may be interrupted anywhere, and repeated.
 //
-// Removing a shard takes two entries too. First the shard forgets itself, which it does only while
-// it has no slots and no migrations. From then on it refuses imports. The first shard then unlists
-// it, unless the directory has changed meanwhile, because a newer directory makes the shard accept
-// imports again. If the shard is dead, all other shards forget it instead, and so begin no
-// migration to it.
+// Removing a shard takes two entries too. First the shard drops itself from its own copy of the directory
+// (ForgetShard), which it does only while it has no slots and no migrations. From then on it refuses imports. Shard 1
+// then unlists it, unless the directory has changed meanwhile, because a newer directory makes the shard accept imports
+// again. If the shard is dead, all other shards log ForgetShard instead, and so begin no migration to it.
 #pragma once
 
 #include <cstdint>
@@ -37,15 +36,15 @@ struct UpdateShard {
   static auto Fields(auto& c) { return std::tie(c.entry); }
 };
 
-// Adopts the newer parts of another shard's directory. A shard that has lost a change which that directory shows
-// refuses the merge, so that the loss stays detectable.
+// Adopts the newer parts of another shard's directory. Refused if that directory shows a change that this shard has
+// lost, because merging would hide the loss.
 struct MergeDirectory {
   Directory directory;
 
   static auto Fields(auto& c) { return std::tie(c.directory); }
 };
 
-// Adopts the first shard's directory, without a shard that is being removed.
+// Adopts shard 1's `directory` and erases `shard` from it, as the first step of removing that shard.
 struct ForgetShard {
   ShardId shard = kNoShard;
   Directory directory;
@@ -53,7 +52,7 @@ struct ForgetShard {
   static auto Fields(auto& c) { return std::tie(c.shard, c.directory); }
 };
 
-// Gives the slots of a recovered shard a new epoch, once in each generation (generation.h).
+// Gives the slots of a recovered shard a new epoch. Takes effect once after each recovery (generation.h).
 struct SettleSlots {
   static auto Fields(auto&) { return std::tie(); }
 };
@@ -67,14 +66,14 @@ struct ReserveShardId {
   static auto Fields(auto& c) { return std::tie(c.shard); }
 };
 
-// Adds the entry of a shard, unless it is listed.
+// Adds a shard to the directory, unless it is already listed.
 struct ListShard {
   ShardInfo entry;
 
   static auto Fields(auto& c) { return std::tie(c.entry); }
 };
 
-// Drops the entry of a shard, unless the directory has changed.
+// Removes a shard from the directory. Refused if the directory's version is not `expected_version`.
 struct UnlistShard {
   ShardId shard = kNoShard;
   uint64_t expected_version = 0;
@@ -97,7 +96,7 @@ struct SwitchBalancer {
   static auto Fields(auto& c) { return std::tie(c.balancing); }
 };
 
-// Adds a free spare, unless it is listed.
+// Adds a node to the list of spares, unless it is already listed.
 struct ListSpare {
   Address address;
 
@@ -117,7 +116,7 @@ struct UnlistSpare {
   static auto Fields(auto& c) { return std::tie(c.address); }
 };
 
-// The order is part of the log's format.
+// The order of the alternatives is part of the log's format.
 using DirectoryChange =
     std::variant<CreateDirectory, UpdateShard, MergeDirectory, ForgetShard, ReserveShardId,
                  ListShard, UnlistShard, DrainShard, SwitchBalancer, ListSpare, UpdateSpare,

@@ -45,7 +45,7 @@ Directory Without(Directory directory, const SlotSet& slots) {
   return directory;
 }
 
-// Returns the slots of exports that the donor's log has committed, but whose target has since deleted its copy.
+// Returns the slots of exports that are committed in the recovered log, but whose target has since deleted its copy.
 SlotSet OverruledSlots(const ShardState& state, const GenerationStart& start) {
   SlotSet slots;
   for (const Migration& migration : state.exports) {
@@ -108,11 +108,12 @@ Result<GenerationStart> PlanGeneration(const raft::Membership& group,
   return start;
 }
 
-// Merges the plan with `state`, because the donor's log may hold a kCommit or kActivate that the plan has not seen.
+// Merges `start` into `state` instead of replacing it, because the recovered log may hold a kCommit or kActivate step
+// that `start` was planned without.
 void BeginGeneration(ShardState& state, const GenerationStart& start) {
   state.id = start.id;
   const SlotSet overruled = OverruledSlots(state, start);
-  // For equal epochs the plan wins, because it has the owner that shard 1 knows.
+  // For equal epochs start.directory wins, because it names the owner that shard 1 knows.
   Directory own = std::exchange(state.directory, start.directory);
   state.directory.Merge(Without(std::move(own), overruled));
   state.owned = state.directory.slots.SlotsOf(state.id);
@@ -128,8 +129,8 @@ void BeginGeneration(ShardState& state, const GenerationStart& start) {
     if (!migration.ended()) EndImport(state, migration);
   }
   state.garbage = SlotSet::All() - state.owned - state.Arriving();
-  // SettleSlots is due only if a witness exists. Otherwise data from before the other shards were added would take
-  // their slots, and no shard could object.
+  // Ask for new slot epochs (SettleSlots) only if another shard exists to confirm the recovery. Otherwise data from
+  // before the other shards were added would claim their slots, and no shard could object.
   state.unsettled =
       identity::GenerationNumber(state.generation()) > 1 && state.directory.shards.size() > 1;
 }

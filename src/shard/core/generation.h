@@ -1,9 +1,9 @@
-// The rules, without I/O, that give a shard its state when a generation begins: at its founding or
-// in a recovery.
+// The rules, without I/O, that give a shard its state when a generation begins. A generation is the life of a shard
+// from its founding or a recovery until the next recovery.
 //
-// The founding record has commands for this (commands::MakeGenerationCommand). They are applied
-// after the contents of the donor's log or a restored file, if any. A recovery never changes who
-// owns a slot: the newest known epoch decides, and a lost shard keeps its slots until it is
+// The founding record (identity::Ticket) carries the commands that set this state (commands::MakeGenerationCommand).
+// They are applied after the recovered data, which come from a surviving node (the donor) or a restored file. A
+// recovery never changes who owns a slot: the newest known epoch decides, and a lost shard keeps its slots until it is
 // recovered itself.
 //
 // A lost shard, an old disk or a backup may know of a migration that the new generation lacks. So
@@ -39,7 +39,7 @@ struct SharedCopy {
 
 struct GenerationStart {
   ShardId id = kNoShard;
-  Directory directory;             // gives the shard its slots
+  Directory directory;             // Determines which slots the shard owns.
   std::vector<Migration> dropped;  // Exports whose target has deleted its copy.
   SharedCopy users;                // Not encoded; a separate command installs them.
 
@@ -49,16 +49,16 @@ struct GenerationStart {
 
 // Returns the 40 hexadecimal digits by which Redis clients know a node of the group, or with `node` 0 the group itself.
 std::string PublicName(const raft::Membership& group, raft::NodeId node = raft::kNoNode);
-// Returns the entry of a group in the directory, without its users_version.
+// Builds the directory entry of the shard with this membership. Leaves users_version at 0.
 ShardInfo DescribeShard(const raft::Membership& group);
 
-// Returns the newest directory in the states, with the newest generations and epochs of all. If it
-// lists no shards, a recovery needs no command.
+// Merges the directories of all `states`, keeping the highest version, generations and slot epochs. If the result lists
+// no shards, the cluster is not sharded, and its recovery needs no GenerationStart.
 Directory NewestDirectory(std::span<const ShardState> states);
 
-// Plans the start of `group`, the membership of a recovery's founding record. The caller adds the
-// users. `answering` has the states of this shard's nodes and of shards with a leader, ordered by
-// shard. `stored` has states that may be stale.
+// Plans the state with which a recovered shard starts. `group` is its new membership. `answering` has the states of
+// this shard's nodes and of shards with a leader, ordered by shard. `stored` has states that may be stale. The caller
+// fills in GenerationStart::users.
 //
 // Returns kInvalidArgument unless shard 1 answers or, to recover shard 1, all other shards do.
 // Shards named in `lost` need not answer.
@@ -67,7 +67,7 @@ Result<GenerationStart> PlanGeneration(const raft::Membership& group,
                                        std::span<const ShardState> stored,
                                        std::span<const ShardId> lost);
 
-// Makes `state` that of the new generation. The keys of all other slots become garbage.
+// Resets `state` for a founded or recovered shard. Slots that it neither owns nor is receiving become garbage.
 void BeginGeneration(ShardState& state, const GenerationStart& start);
 
 }  // namespace kiwi::shard

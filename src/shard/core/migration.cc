@@ -27,8 +27,8 @@ uint64_t HighestNumber(const std::vector<Migration>& list, ShardId source) {
   return highest;
 }
 
-// Forgets old migrations. The last one of each source stays, because its number identifies late
-// steps.
+// Drops old, ended migrations from `list`. Keeps the newest of each source, because its number is needed to recognise
+// delayed steps.
 void Trim(std::vector<Migration>& list) {
   for (size_t i = list.size() - std::min(list.size(), kEndedKept); i-- > 0;) {
     if (list[i].ended() && list[i].number < HighestNumber(list, list[i].source))
@@ -110,7 +110,7 @@ Status ApplyToExport(ShardState& state, const Step& step, const Moment& moment) 
     if (migration == nullptr) {
       InferOutcome(state.directory.slots, AddRecord(state.exports, step.migration, moment));
     } else if (migration->ended() && step.migration.phase == Phase::kReady) {
-      // The target has forgotten the outcome, so it is told again.
+      // The target has forgotten the outcome. Reopen the migration, so that the outcome is sent again.
       migration->phase = migration->epoch != 0 ? Phase::kCommitted : Phase::kAborting;
     }
     return {};
@@ -151,7 +151,7 @@ Status Begin(ShardState& state, const Migration& offered, const Moment& moment) 
     return Refuse("the target serves some of the slots already");
   if (CurrentImport(state) != nullptr) return Later("the target is importing other slots");
   AddRecord(state.imports, offered, moment).phase = Phase::kCopying;
-  // The target may still hold keys of these slots from an earlier time.
+  // Mark the slots as garbage, to purge any keys left from an earlier ownership or a failed import.
   state.garbage = state.garbage | offered.slots;
   return {};
 }
@@ -220,7 +220,7 @@ Status ApplyToImport(ShardState& state, const Step& step, const Moment& moment) 
   switch (step.kind) {
     case StepKind::kBegin:
       if (migration->phase == Phase::kFailed) return Refuse(migration->error);
-      // A source that was rolled back may use a number again.
+      // A new migration has no chunks yet. If this one has, a rolled-back source has reused its number.
       if (migration->chunks != 0)
         return Refuse("the target knows another migration by this number");
       return {};
@@ -307,7 +307,7 @@ std::optional<ExportDriver::Action> ExportDriver::Next(const Migration& migratio
 ExportDriver::Action ExportDriver::NextUndecided(const Migration& migration) const {
   constexpr std::pair<Verb, StepKind> kPlan[] = {
       {Verb::kLog, StepKind::kStart},
-      // If a power cut undid the start, a second copy would mix with the first one's chunks.
+      // Sync kStart before copying: if a power cut undid it, a second copy would mix with the first one's chunks.
       {Verb::kSync, StepKind::kStart},
       {Verb::kSend, StepKind::kBegin},
       {Verb::kCopy, StepKind::kChunk},

@@ -60,26 +60,25 @@ struct Step {
   // - `epoch` and `updated_unix_ms` tell kActivate about the commit;
   // - `error` gives the reason of kAbort, kDrop and kGiveUp, or says at kFinish that the target has refused.
   Migration migration;
-  // Chunks that the target had acknowledged when this kChunk or kReady was sent.
+  // For kChunk and kReady: the number of chunks that the target had acknowledged when the step was sent.
   uint64_t acknowledged = 0;
 
   static auto Fields(auto& s) { return std::tie(s.kind, s.migration, s.acknowledged); }
 };
 
-// The place in the log at which a step is applied.
+// The log index and the time at which a migration step is applied.
 struct Moment {
   uint64_t index = 0;
   int64_t unix_ms = 0;
   uint64_t last_flush = 0;  // index at which all keys were last deleted
 };
 
-// Applies a step. Returns kBusy if it may succeed later, and kInvalidArgument if it never will.
-// After an error the caller must discard the state. Store the keys of a kChunk only if IsNextChunk
-// was true before.
+// Applies a step. Returns kBusy if it may succeed later, and kInvalidArgument if it never will. After an error the
+// caller must discard `state`. The caller stores the keys of a kChunk only if IsNextChunk was true before this call.
 Status ApplyStep(ShardState& state, const Step& step, const Moment& moment);
 bool IsNextChunk(const ShardState& state, const Step& step);
 
-// Infers from the slot map the outcome of an export whose record the source has lost.
+// Sets an export whose outcome the source has lost to kCommitted or kAborting, by who owns its slots in `slots`.
 void InferOutcome(const SlotMap& slots, Migration& migration);
 
 // Returns the record of the migration in `list`, or null.
@@ -108,7 +107,7 @@ class ExportDriver {
 
   // `migration` is the record that this node has applied. Returns nullopt once it has ended.
   std::optional<Action> Next(const Migration& migration) const;
-  // Takes the result of the last action. kInvalidArgument means a refusal; after other errors the action may have
+  // Records the result of the last action. kInvalidArgument means a refusal; after other errors the action may have
   // taken effect. `chunks` is the number of chunks that the target has acknowledged so far.
   void OnDone(const Action& action, const Status& status, uint64_t chunks);
 
@@ -121,7 +120,7 @@ class ExportDriver {
   std::string error_;
   bool synced_ = false;
   bool witnessed_ = false;
-  // Set once the target knows the outcome. Holds its refusal, if any.
+  // The target's answer to kActivate or kDrop, once it has arrived: empty, or the reason for a refusal.
   std::optional<std::string> answer_;
 };
 

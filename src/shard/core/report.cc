@@ -47,8 +47,8 @@ uint64_t TableDigest(std::vector<ShardSummary> table) {
 
 namespace {
 
-// A node asks for the sizes of all shards at this interval times the number of shards, so that its
-// traffic does not grow with the cluster.
+// A node fetches the key and byte counts of all shards at this interval times the number of shards, so that its traffic
+// does not grow with the cluster.
 constexpr int64_t kSizesPeriodMsPerShard = 100;
 
 ShardSummary SummaryOf(const Report& leader) {
@@ -175,7 +175,7 @@ void ReportExchange::OnAnnouncement(const Report& report, int64_t now_ms) {
 
 void ReportExchange::Learn(Report report, int64_t now_ms) {
   if (!report.serves) return;
-  // All unknown shards share one key, which bounds the map.
+  // Map all unknown shards to kNoShard, so that they cannot make directories_ and links_ grow without bound.
   const ShardId sender = report.shard <= directory_.last_id ? report.shard : kNoShard;
   if (report.directory) {
     directories_[sender] = *std::exchange(report.directory, std::nullopt);

@@ -1,8 +1,8 @@
 // Reports between shards, and the rules for exchanging them, without I/O.
 //
-// Each node reports to the hub once a second, and at once after a change. It gets the hub's table
-// of leaders in return. Reports keep the directory up to date, tell who leads each shard, and give
-// the balancer its facts.
+// Each node reports to one leader, called the hub, once a second and at once after a change. It gets the hub's table of
+// leaders in return. Reports keep the directory up to date, tell who leads each shard, and supply the balancer with
+// measurements.
 //
 // The hub is the first shard's leader. While that does not answer, it is the leader of the lowest
 // shard that does, so nodes keep learning of new leaders and moved slots at the same cost.
@@ -36,14 +36,14 @@ struct Space {
 // A leader's view of another member of its shard.
 struct FollowerVitals {
   uint64_t node = 0;
-  bool heard = false;  // It has responded within the last seconds.
+  bool heard = false;  // The member has responded in the last few seconds.
   bool caught_up = false;
-  uint64_t lag_ms = 0;  // age of the oldest entry that it lacks
+  uint64_t lag_ms = 0;  // Age of the oldest entry that the member lacks.
 
   static auto Fields(auto& f) { return std::tie(f.node, f.heard, f.caught_up, f.lag_ms); }
 };
 
-// The facts by which a node's health is judged, and the data are balanced.
+// A node's measurements, which the balancer uses to score its health and to distribute the data.
 struct Vitals {
   std::string host;           // identifies the machine
   std::string zone;           // may be empty
@@ -72,10 +72,11 @@ struct Report {
   bool serves = false;  // Reports of a node that has not checked in are ignored.
   uint64_t node = 0;
   uint64_t term = 0;
-  uint64_t leader = 0;            // 0 if the node knows no leader of this term
-  uint64_t directory_digest = 0;  // includes the slots, which may be ahead of the version
-  uint64_t table_digest = 0;      // The reply omits a table with this digest.
-  std::vector<uint64_t> failed;   // members of the shard that look failed to the node
+  uint64_t leader = 0;  // 0 if the node knows no leader of this term
+  // Hash of the directory. The version alone would miss changes of slots.
+  uint64_t directory_digest = 0;
+  uint64_t table_digest = 0;  // TableDigest of the sender's table. The reply omits an equal table.
+  std::vector<uint64_t> failed;  // members of the shard that look failed to the node
   uint64_t keys = 0;
   uint64_t bytes = 0;
   bool migrating = false;
@@ -108,7 +109,7 @@ struct ShardSummary {
 
 struct ReportReply {
   uint64_t directory_digest = 0;
-  std::optional<Directory> directory;  // only for a leader that may learn from it
+  std::optional<Directory> directory;  // Sent only to a leader whose directory may be older.
   std::vector<ShardSummary> table;     // empty if the reporting node has the same table
 
   static auto Fields(auto& r) { return std::tie(r.directory_digest, r.directory, r.table); }
@@ -127,13 +128,13 @@ inline constexpr int64_t kLeaderSilenceMs = 4000;
 // monotonic.
 class SummaryTable {
  public:
-  // Stores a summary, unless a later term is known. An earlier term counts again once the later
-  // one's leader is silent, because the terms of a restored shard go back.
+  // Stores a summary, unless the shard has a leader of a later term. Once that leader is silent, a summary of an
+  // earlier term is accepted, because a shard that was restored from a backup restarts with a lower term.
   void Note(const ShardSummary& summary, int64_t now_ms);
   // Renews the last-heard time of all leaders that count as alive.
   void Confirm(int64_t now_ms);
 
-  // Returns a summary without a leader for an unknown shard.
+  // Returns the shard's summary. For an unknown shard, the summary has no leader.
   ShardSummary Of(ShardId id, int64_t now_ms) const;
   // Returns a summary for each shard of the directory, in its order.
   std::vector<ShardSummary> List(const Directory& directory, int64_t now_ms) const;
@@ -149,7 +150,7 @@ class SummaryTable {
   std::map<ShardId, Entry> entries_;
 };
 
-// Returns a hash of the summaries that ignores their sizes, which change all the time.
+// Returns a hash of the summaries. It ignores `keys` and `bytes`, which change all the time.
 uint64_t TableDigest(std::vector<ShardSummary> table);
 
 inline constexpr int64_t kReportPeriodMs = 1000;
@@ -159,26 +160,26 @@ inline constexpr int64_t kReportPeriodMs = 1000;
 class ReportExchange {
  public:
   struct Outgoing {
-    ShardId to = kNoShard;  // whose leader gets the report
+    ShardId to = kNoShard;  // The shard whose leader gets the report.
     Report report;
   };
 
-  // Sets this node's own facts. On a leader, a majority must have synced `directory`. Call first,
-  // after changes, and once in each period.
+  // Sets this node's own report and directory. On a leader, a majority must have synced `directory`. Call it before the
+  // other methods, after each change, and at least once per kReportPeriodMs.
   void SetOwn(Report own, const Directory& directory, int64_t now_ms);
 
   // Returns the reports to send now. Call OnReply once for each of them.
   std::vector<Outgoing> TakeDue(int64_t now_ms);
-  // Takes the reply to a report, or nullopt if the call has failed.
+  // Handles the reply to a report. `reply` is nullopt if the call has failed.
   void OnReply(ShardId from, std::optional<ReportReply> reply, int64_t now_ms);
-  // Takes the report of another node. Returns nullopt unless this node leads.
+  // Handles another node's report, and returns the reply. Returns nullopt unless this node leads.
   std::optional<ReportReply> OnReport(Report report, int64_t now_ms);
 
-  // Returns, once in each term that this node leads, a report for all nodes of the other shards.
+  // Returns the report that announces this new leader to all nodes of the other shards: once per term, else nullopt.
   std::optional<Report> TakeAnnouncement();
   void OnAnnouncement(const Report& report, int64_t now_ms);
 
-  // Returns the changes that this leader should log. A lost one needs no retry, because later reports produce it again.
+  // Returns the directory changes that this leader should log. If logging fails, later reports produce them again.
   std::vector<DirectoryChange> TakeChanges();
   bool has_changes() const { return !directories_.empty(); }
 
@@ -191,7 +192,7 @@ class ReportExchange {
   // The state of the exchange with another shard's leader.
   struct Link {
     bool due = true;      // This node has news.
-    bool busy = false;    // A report awaits its reply.
+    bool busy = false;    // A change must be reported without waiting for the period.
     bool answers = true;  // The last report got a reply.
     int64_t sent_ms = 0;
     uint64_t digest = 0;  // of the other leader's directory

@@ -103,7 +103,7 @@ void SlotMap::Assign(const SlotSet& slots, ShardId owner, uint64_t epoch) {
   Merge(statement);
 }
 
-// Takes one pass, because a map may have a run for each slot, and this runs on the transport's thread.
+// Merges in a single pass, because a map may have a run for each slot, and the transport's thread must not be held up.
 void SlotMap::Merge(const SlotMap& other) {
   if (other.runs_.empty() || other == *this) return;
   if (runs_.empty()) runs_.push_back(kUnassigned);

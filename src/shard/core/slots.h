@@ -44,7 +44,7 @@ class SlotSet {
   void ForEach(FunctionRef<void(uint16_t slot)> visit) const;
   std::string ToString() const;  // For example, "0-99 200-200".
 
-  // Adds a valid range, which must not begin before the last one does.
+  // Adds a valid range, which must not begin before the set's last range does.
   void Append(SlotRange range);
 
   SlotSet operator|(const SlotSet& other) const;
@@ -91,7 +91,7 @@ class SlotMap {
   bool operator==(const SlotMap&) const = default;
 
  private:
-  // Adds a run that begins where the last one ends.
+  // Adds a run that begins right after the last run, and joins the two if their owner and epoch are equal.
   void Append(const Run& run);
 
   std::vector<Run> runs_;

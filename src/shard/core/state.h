@@ -16,8 +16,8 @@
 
 namespace kiwi::shard {
 
-// Returns the next migration number, epoch, or version of the directory or the users. It exceeds
-// all numbers of earlier generations, even those that a recovery has lost.
+// Returns the successor of `last`: a migration number, a slot epoch, or a version of the directory or the users. Each
+// recovery starts a new range, so the result also exceeds numbers that were used before and then lost.
 inline uint64_t NextNumber(uint64_t last, uint64_t generation) {
   const uint64_t recoveries = std::max<uint64_t>(identity::GenerationNumber(generation), 1) - 1;
   return std::max(last, recoveries * 1'000'000'000) + 1;
@@ -45,10 +45,10 @@ struct ShardInfo {
   ShardId id = kNoShard;
   std::string name;  // 40 hexadecimal digits, as in CLUSTER MYSHARDID
   uint64_t generation = 0;
-  uint64_t membership_index = 0;  // index in the shard's log at which it had `nodes`
+  uint64_t membership_index = 0;  // Log index of the membership that `nodes` describes.
   std::vector<NodeInfo> nodes;    // sorted by id
   bool draining = false;          // The shard must give up its slots.
-  uint64_t users_version = 0;     // a version that the shard has reached
+  uint64_t users_version = 0;     // The shard has at least this commands::SharedVersion.
 
   const NodeInfo* FindNode(uint64_t node_id) const {
     const auto node = std::ranges::find(nodes, node_id, &NodeInfo::id);
@@ -73,18 +73,17 @@ struct Spare {
 };
 
 struct Directory {
-  uint64_t version = 0;  // raised by the first shard with each change
+  uint64_t version = 0;  // Shard 1 raises it with each change.
   ShardId last_id = kNoShard;
   std::vector<ShardInfo> shards;  // sorted by id
-  // May be ahead of `version` in a copy, because shards learn of their own migrations first.
+  // In a shard's copy, this map may be newer than `version`, because a shard learns of its own migrations first.
   SlotMap slots;
-  bool balancing = true;  // The balancer carries out its plans.
+  bool balancing = true;  // False while the balancer is switched off.
   std::vector<Spare> spares;
 
   // Adds or replaces the entry of a shard, but keeps its `draining` flag.
   void Put(ShardInfo shard);
-  // Keeps the higher version of the two directories, with the newest epochs and generations of
-  // both.
+  // Keeps the directory with the higher version, but takes the newest slot epochs and shard generations from both.
   void Merge(Directory other);
   const ShardInfo* Find(ShardId id) const {
     const auto shard = std::ranges::find(shards, id, &ShardInfo::id);
@@ -116,7 +115,7 @@ struct Migration {
   SlotSet slots;
   Phase phase = Phase::kQueued;
   uint64_t epoch = 0;           // the slots' epoch after the commit
-  uint64_t chunks = 0;          // applied by the target
+  uint64_t chunks = 0;          // Number of chunks that the target has applied.
   uint64_t begun_index = 0;     // index in this shard's log that created the record
   int64_t created_unix_ms = 0;  // by this shard's clock, like the next field
   int64_t updated_unix_ms = 0;
@@ -136,7 +135,7 @@ struct ShardState {
   Directory directory;
   SlotSet owned;
   SlotSet garbage;  // unowned slots whose keys are being deleted
-  // Oldest first. Both lists keep some migrations that have ended.
+  // Migrations from and to this shard, oldest first. Both lists keep some migrations that have ended.
   std::vector<Migration> exports;
   std::vector<Migration> imports;
   bool unsettled = false;  // The owned slots still have their epochs from before a recovery.

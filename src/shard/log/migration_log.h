@@ -27,9 +27,9 @@ constexpr keyspace::AccessContext BeforeAllExpiry(int64_t unix_offset_ms) {
   return {.now_ms = -1, .unix_offset_ms = unix_offset_ms, .notes_access = false};
 }
 
-// Replaces, extends or deletes a key.
+// An entry of a migration chunk that replaces, extends or deletes one key on the target.
 struct KeyPiece {
-  // Describes the key without its value. The caller holds its stripe. `now_ms` tells how long it has been idle.
+  // Returns the key's metadata, without its value. The idle time is measured at `now_ms`. Hold the key's stripe.
   static KeyPiece Of(const keyspace::Db& db, const keyspace::Object& object, int64_t now_ms);
 
   std::string key;
@@ -38,7 +38,7 @@ struct KeyPiece {
   uint64_t idle_s = 0;
   uint8_t frequency = 0;
   bool is_tree = false;    // A sorted set keeps its encoding, because only a tree can store -0.
-  bool continues = false;  // The value is a further piece of the previous one.
+  bool continues = false;  // `value` is appended to the previous piece of the same key.
 
   static auto Fields(auto& p) {
     return std::tie(p.key, p.value, p.expire_unix_ms, p.idle_s, p.frequency, p.is_tree,
@@ -56,7 +56,7 @@ struct RepeatedWrite {
   static auto Fields(auto& w) { return std::tie(w.args, w.unix_ms, w.drift_ms, w.settings); }
 };
 
-// A part of an encoded entry that is too large for a chunk, because it has a huge name or element.
+// A part of an encoded ChunkEntry that is too large for one chunk, because it has a huge key name or element.
 struct EntryFragment {
   uint64_t entry_bytes = 0;
   uint64_t offset = 0;
@@ -65,10 +65,10 @@ struct EntryFragment {
   static auto Fields(auto& f) { return std::tie(f.entry_bytes, f.offset, f.bytes); }
 };
 
-// The keys of a chunk are a sequence of these entries (base/fields.h).
+// The payload of a migration chunk is a sequence of these entries, encoded as in base/fields.h.
 using ChunkEntry = std::variant<KeyPiece, RepeatedWrite, EntryFragment>;
 
-// Returns true if the command may be a RepeatedWrite.
+// Returns true if the command may be sent to a migration's target as a RepeatedWrite.
 bool IsRepeatable(const Command& command);
 // Returns a digest of the settings that decide what a RepeatedWrite stores.
 uint32_t DigestOfSettings(const keyspace::KeyspaceOptions& options);

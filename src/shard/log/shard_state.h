@@ -16,10 +16,10 @@ inline constexpr std::string_view kShardRecord = "shard:state";
 // This internal command applies its argument, an encoded shard::DirectoryChange.
 inline constexpr std::string_view kDirectoryCommand = "_shard-directory";
 
-// The flags of the internal commands that change the state.
+// The flags of the internal commands that change the ShardState.
 inline constexpr uint32_t kShardWriteFlags = kWrite | kInternal | kAllStripes;
 
-// Returns the state, or an empty one without shards. The caller holds a stripe.
+// Returns the stored state, or an empty one in a cluster without shards. The caller holds a stripe.
 shard::ShardState LoadShardState(const keyspace::Records& records);
 // Stores the state, and the slot states that follow from it, for the entry at `log_index`. The caller
 // holds all stripes exclusively.

@@ -33,7 +33,7 @@ struct NodeSurvey {
   const NodeInfo* info = nullptr;
   const Report* report = nullptr;  // may be stale; null if the node has never reported
   int64_t report_age_ms = 0;
-  const FollowerVitals* seen = nullptr;  // its leader's view of it; may be null
+  const FollowerVitals* seen = nullptr;  // The leader's view of this node; may be null.
   Health health;
 
   bool reports() const { return report != nullptr && report_age_ms < kSilentMs; }
@@ -53,7 +53,7 @@ struct ShardSurvey {
 // order, and points into `snapshot`.
 std::vector<ShardSurvey> Survey(const Snapshot& snapshot);
 
-// Scores the parts that need no comparison with peers.
+// Scores a node by its fault, free memory and free disk space, which need no comparison with its peers.
 Health ScoreAlone(const Vitals& vitals);
 
 // Returns why a spare should not be used now, or an empty string.
@@ -61,8 +61,8 @@ std::string ProblemOf(const SpareState& spare);
 
 // Returns how many more bytes of data fit on a node's machine without touching the reserves.
 uint64_t RoomOnMachine(const Vitals& vitals);
-// Returns how many more bytes of data fit into each reporting node of a shard, and under its maxmemory. If IsCache,
-// the shard's present data count as room, because they can be evicted.
+// Returns how many more bytes of data fit on every reporting node of the shard, including under its maxmemory. If
+// IsCache is true, the shard's present data count as room, because they can be evicted.
 uint64_t RoomInShard(const ShardSurvey& shard);
 // Returns true if the shard evicts keys, and reaches maxmemory before one of its machines is full.
 bool IsCache(const ShardSurvey& shard);

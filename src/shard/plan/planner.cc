@@ -53,7 +53,7 @@ int64_t Attempts::CooldownEndMs(const Policy& policy) const {
 std::vector<History::Outcome> History::Observe(const Snapshot& snapshot,
                                                const std::vector<ShardSurvey>& shards) {
   const int64_t now_ms = snapshot.now_ms;
-  // A pause of this process says nothing about the other nodes.
+  // Cap the elapsed time, so that a pause of this process does not count as time that other nodes were ill or dead.
   const int64_t elapsed_ms = std::min(now_ms - last_ms_.value_or(now_ms), kSilentMs);
   last_ms_ = now_ms;
   observed_ms_ += elapsed_ms;
@@ -62,7 +62,7 @@ std::vector<History::Outcome> History::Observe(const Snapshot& snapshot,
   std::vector<Outcome> outcomes;
   std::erase_if(begun_, [&](const Begun& begun) {
     const Report* const source = ReportSince(shards, begun.action.shard, begun.at_ms, now_ms);
-    // Only a shard without slots can be removed, so its migration has succeeded.
+    // If the source was removed, its migration has succeeded, because only a shard without slots can be removed.
     const bool removed = snapshot.directory.Find(begun.action.shard) == nullptr;
     if (!removed && (source == nullptr || source->migrating)) return false;
     outcomes.push_back({begun.action, removed || source->vitals.slots < begun.source_slots});
@@ -81,8 +81,8 @@ void History::ObserveShard(const ShardSurvey& shard, int64_t now_ms, int64_t ela
   ShardHistory& history = shards_[shard.info->id];
   const NodeSurvey* const leader = shard.Leader();
   if (leader != nullptr) {
-    // A new leader may still be applying its log, so its sizes cannot be trusted at once. The
-    // cooldown also lets an operator add several shards before slots begin to move.
+    // Restart the cooldown during a migration, and after an election, because a new leader may still be applying its
+    // log and report wrong sizes. The cooldown also lets an operator add several shards before slots begin to move.
     const bool elected = std::exchange(history.term, leader->report->term) != leader->report->term;
     if (elected || leader->report->migrating) history.migrations.last_ms = now_ms;
     history.slots = leader->report->vitals.slots;
@@ -112,7 +112,7 @@ void History::Note(const Action& action, bool ok, int64_t now_ms) {
   }
 }
 
-// Either side may have caused a failure, so both back off.
+// Records a migration's result. After a failure both source and target back off, because either may have caused it.
 void History::EndMigration(const Action& action, bool ok, int64_t now_ms) {
   for (const ShardId id : {action.shard, action.target}) {
     shards_[id].migrations.Note(ok, now_ms);
@@ -146,14 +146,14 @@ namespace {
 // Except for draining, a migration must leave its target clearly lighter than its source was. This lowers the
 // sum of the squared weights, so migrations come to an end while the data stay the same.
 
-// One shard. The first three numbers cover the slots that it owns.
+// A shard as the slot balancer sees it. `slots`, `bytes` and `largest_slot_bytes` cover the slots that it owns.
 struct ShardLoad {
   ShardId id = kNoShard;
   uint64_t slots = 0;
   uint64_t bytes = 0;
   uint64_t largest_slot_bytes = 0;
   uint64_t room_bytes = 0;
-  bool cache = false;  // Evicts keys for new ones, so it has the same room for each migration.
+  bool cache = false;  // The shard evicts keys, so migrations do not use up its room.
   SlotSet owned;
   const SlotSizes* sizes = nullptr;  // the sizes of `owned`; null if unknown
   bool draining = false;
@@ -161,7 +161,7 @@ struct ShardLoad {
   bool gives = true;
   bool takes = true;
   int failures = 0;  // consecutive failed migrations
-  SlotSet refused;   // slots that move only if no others can
+  SlotSet refused;   // Slots of the last failed migration; they move only if no others can.
 };
 
 struct SlotChoice {
@@ -171,10 +171,10 @@ struct SlotChoice {
 
 constexpr double kEvenTolerance = 0.05;
 constexpr double kSlotWeight = 1024;
-// Limits the ranges of one migration, which adds up to twice as many runs to the slot map.
+// Limits the slot ranges of one migration, because each range may add two runs to the slot map.
 constexpr size_t kRangesMax = 16;
 constexpr int kHalvingsMax = 14;
-// These three are fractions of a shard's equal share of the weight (Scale::share).
+// The next three constants are fractions of a shard's equal share of the weight (Scale::share).
 constexpr double kStep = kEvenTolerance / 2;  // minimum target size of a migration
 constexpr double kWorthwhile = 0.01;          // Smaller migrations are skipped.
 constexpr double kMargin = 0.02;  // The target stays this much lighter than the source was.
@@ -203,7 +203,7 @@ Scale Weigh(const std::vector<ShardLoad>& shards) {
     total += scale.shards.back().weight;
     if (!shard.draining) largest.push_back(WeightOf(shard.largest_slot_bytes));
   }
-  // Each slot above the share takes a shard for itself, which lowers the share of the others.
+  // A slot that outweighs the equal share gets a shard to itself. Leave both out when computing the others' share.
   std::ranges::sort(largest);
   const auto share = [&] {
     return total / static_cast<double>(std::max<size_t>(1, largest.size()));
@@ -272,8 +272,8 @@ class SlotPicker {
     return nullptr;
   }
 
-  // Takes slots from one end of the range, and skips those that are too large. Returns false once
-  // there are enough.
+  // Adds slots to `picked`, starting at one end of the range and skipping those that are too large. Returns false once
+  // `picked` is full.
   bool TakeFrom(const SlotRange& range, Picked* picked) const {
     const uint64_t* const sizes = SizesOf(range);
     const uint64_t bytes_max = std::min(limits_.bytes_max, limits_.room_bytes);
@@ -302,7 +302,7 @@ class SlotPicker {
     return end_run();
   }
 
-  // Returns the smallest slot that is worth a migration of its own, even if it is larger than wanted.
+  // Returns the smallest single slot within the weight limits and the target's room, even if it exceeds Limits::wanted.
   std::optional<Picked> PickOne(const SlotSet& candidates) const {
     std::optional<Picked> best;
     for (const SlotRange& range : candidates.ranges()) {
@@ -323,14 +323,14 @@ class SlotPicker {
   const Limits limits_;
 };
 
-// Returns nullopt if the source should give nothing to the target. With `patient`, a better pair may be
-// available soon, so only a migration that both sides need is made.
+// Returns how much the source should give to the target, or nullopt for nothing. `patient` means that a busy shard may
+// soon be a better partner, so a migration is made only if both sides need it.
 std::optional<Limits> LimitsOf(const Weighed& source, const Weighed& target, double share,
                                bool patient, uint64_t bytes_max) {
   const double need = std::min(source.excess, -target.excess);
   const double step = kStep * share;
-  // A target that evicts cannot evict keys that are still arriving. Small migrations keep most of its keys eligible,
-  // so that it can evict the least useful ones.
+  // A cache cannot evict keys that are still arriving. Limit the migration to a quarter of its room, so that it still
+  // has enough other keys to choose the least useful ones from.
   if (target.shard->cache) bytes_max = std::min(bytes_max, target.shard->room_bytes / 4);
   Limits limits{.bytes_max = bytes_max, .room_bytes = target.shard->room_bytes};
   if (source.shard->draining) {
@@ -449,9 +449,9 @@ Action ActionOn(const ShardSurvey& shard, Action action) {
   return action;
 }
 
-// Counts the voters that would fail together with a node.
+// The numbers of other voters that share a node's zone or host, and would fail together with it.
 struct Crowding {
-  int zone = 0;  // A node without a zone may be in any zone.
+  int zone = 0;  // Includes nodes without a zone, which may be in any zone.
   int host = 0;
 
   auto operator<=>(const Crowding&) const = default;
@@ -472,7 +472,7 @@ bool CanLead(const NodeSurvey& node) {
   return node.info->voter && node.health.well() && node.seen != nullptr && node.seen->caught_up;
 }
 
-// Makes one decision. Each duty returns its next action, if it has one.
+// Makes one decision. Tries the duties listed in planner.h in order, and takes the first action that one returns.
 class Planner {
  public:
   Planner(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards, const History& history,
@@ -509,7 +509,7 @@ class Planner {
 
   std::optional<Candidate> BestSpare(const ShardSurvey& shard, const NodeSurvey& old) const;
   ShardLoad LoadOf(const ShardSurvey& shard, SlotSet owned) const;
-  // Returns true if the shard's leader has reported since the cooldown after these attempts ended.
+  // Returns true if the cooldown of the given kind of attempts has ended, and the shard's leader has reported since.
   bool CooledDown(const ShardSurvey& shard, Attempts ShardHistory::* attempts) const {
     const NodeSurvey* const leader = shard.Leader();
     return leader != nullptr && snapshot_.now_ms - leader->report_age_ms >=
@@ -525,7 +525,7 @@ class Planner {
   bool Dead(const ShardSurvey& shard, const NodeSurvey& node) const {
     return !node.heard() && history_.Of(shard.info->id, node.info->id).dead_ms >= policy_.dead_ms;
   }
-  // Keeps the first obstacle, which is that of the most urgent duty.
+  // Records why a duty cannot act. Keeps only the first reason, because the most urgent duty runs first.
   std::nullopt_t Blocked(std::string obstacle) {
     if (decision_.obstacle.empty()) decision_.obstacle = std::move(obstacle);
     return std::nullopt;
@@ -740,7 +740,7 @@ Planner::Next Planner::SpreadLeaders() {
     ++leaders[leader->report->vitals.host];
   }
   Next best;
-  int best_gap = 1;  // A transfer across a gap of one would only reverse it.
+  int best_gap = 1;  // With a gap of one leader, a transfer would only reverse the imbalance.
   for (const ShardSurvey& shard : shards_) {
     if (!CooledDown(shard, &ShardHistory::transfers) || Migrating(shard)) continue;
     const std::string_view from = shard.Leader()->report->vitals.host;
@@ -760,17 +760,17 @@ Planner::Next Planner::SpreadLeaders() {
 
 // --- Migrating slots ---
 
-// The shard must have a leader.
+// Builds the slot balancer's view of a shard, which must have a leader.
 ShardLoad Planner::LoadOf(const ShardSurvey& shard, SlotSet owned) const {
   const NodeSurvey& leader = *shard.Leader();
   const Vitals& vitals = leader.report->vitals;
   const ShardHistory& past = history_.Of(shard.info->id);
   const auto sizes = snapshot_.sizes.find(shard.info->id);
   const bool measured = sizes != snapshot_.sizes.end();
-  // The directory learns of a migration after the shard does.
+  // The directory learns of a migration after the shard does, so `owned` may disagree with the shard's own figures.
   const bool behind = owned.size() != vitals.slots || (measured && sizes->second.slots != owned);
   const bool rested = CooledDown(shard, &ShardHistory::migrations);
-  // Other shards do not wait for one that is backing off, or is copying its data to a spare.
+  // A shard that backs off after a failure, or is replacing a member, neither gives nor takes slots for now.
   const bool available = (rested || past.migrations.failures == 0) && !Replacing(shard);
   return {.id = shard.info->id,
           .slots = vitals.slots,
@@ -837,7 +837,7 @@ void Measure(const SlotSet& owned, const std::vector<uint64_t>& slot_bytes, Slot
   load->sizes = sizes;
 }
 
-// Returns the size of each slot.
+// Joins the sizes from all shards into one vector, indexed by slot. Returns kBusy unless each slot appears once.
 Result<std::vector<uint64_t>> JoinSizes(const Snapshot& snapshot) {
   std::vector<uint64_t> slot_bytes(kSlotCount);
   SlotSet covered;

@@ -10,8 +10,8 @@
 // A replacement begins by reserving its spare in the directory. Each further step follows from the
 // shard's members, so any later leader of the first shard can continue it.
 //
-// The planner does nothing while more than a third of the voters look ill, because the fault may be
-// its own.
+// The planner does nothing while more than a third of the voters look ill, because the fault may then lie with the node
+// on which it runs.
 #pragma once
 
 #include <cstddef>
@@ -36,8 +36,8 @@ struct Attempts {
   int failures = 0;  // since the last success
 
   void Note(bool ok, int64_t now_ms);
-  // Returns when the cooldown after the last attempt ends. Each failure doubles it, up to a factor
-  // of 64.
+  // Returns the time at which the cooldown after the last attempt ends. Each consecutive failure doubles the cooldown,
+  // up to a factor of 64.
   int64_t CooldownEndMs(const Policy& policy) const;
 };
 
@@ -54,7 +54,7 @@ struct ShardHistory {
   // A planned migration from or to the shard has not been seen to end yet.
   bool awaited = false;
   SlotSet refused;  // the slots of the last failed migration
-  // The term and number of slots in its leader's last report.
+  // The term and the number of slots in the last report of the shard's leader.
   uint64_t term = 0;
   uint64_t slots = 0;
 };
@@ -74,7 +74,7 @@ class History {
   // Records a snapshot and its survey. Call about once a second, and before each plan. Returns the
   // planned migrations that have ended since the last call.
   std::vector<Outcome> Observe(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards);
-  // Notes that an action was tried. For a migration, `ok` says that it has begun.
+  // Records that an action was tried. For a migration, `ok` means only that it has begun.
   void Note(const Action& action, bool ok, int64_t now_ms);
   // Notes that no further migration would improve the balance.
   void NoteBalanced() { balancing_ = false; }
@@ -117,7 +117,7 @@ struct Decision {
   bool balanced = false;           // No migration runs, and none would improve the balance.
 };
 
-// `shards` is the survey of `snapshot`, and `history` has observed both.
+// Chooses the balancer's next action. `shards` is Survey(snapshot), and `history` must have observed both.
 Decision PlanNext(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards,
                   const History& history, const Policy& policy);
 

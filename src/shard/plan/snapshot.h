@@ -38,12 +38,12 @@ struct SlotSizes {
   static auto Fields(auto& s) { return std::tie(s.slots, s.bytes); }
 };
 
-// The knowledge of the first shard's leader at one moment.
+// The planner's input: everything that the leader of shard 1 knows about the cluster at one moment.
 struct Snapshot {
   int64_t now_ms = 0;  // monotonic
   Directory directory;
   std::vector<ReceivedReport> reports;
-  std::map<Address, SpareState> spares;  // only those that have been asked
+  std::map<Address, SpareState> spares;  // Only the spares that have been asked.
   std::map<ShardId, SlotSizes> sizes;    // only shards that a plan has asked for
 };
 
@@ -64,7 +64,7 @@ inline constexpr std::string_view kActionNames[] = {
 
 struct Action {
   ActionKind kind = ActionKind::kMigrate;
-  ShardId shard = kNoShard;  // whose leader carries out the action
+  ShardId shard = kNoShard;  // The shard whose leader carries out the action.
   // The members that the plan assumes. The shard's leader refuses the action if they differ. Empty
   // for migrations.
   std::vector<uint64_t> members;
@@ -74,7 +74,7 @@ struct Action {
   ShardId target = kNoShard;
   SlotSet slots;
   uint64_t bytes = 0;
-  std::string description;  // for people: what is done, and why
+  std::string description;  // Tells operators what is done, and why.
 
   std::string_view name() const { return kActionNames[static_cast<size_t>(kind)]; }
   bool Valid() const { return kind <= ActionKind::kMigrate; }

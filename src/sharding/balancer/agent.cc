@@ -43,7 +43,7 @@ void VitalsMeter::Refresh() {
   // The planner counts all data of an evicting node as free room, so require that at least half
   // of the data is evictable. A few keys with a TTL are not enough.
   vitals.evicts = EvictableShare(*local_.keyspace) >= 0.5;
-  // Followers measure too, because they may lead before the next call.
+  // Followers measure their slots too, because they may become the leader before the next Refresh.
   std::vector<uint64_t> slot_bytes;
   if (local_.store->state()->sharded()) slot_bytes = MeasureSlots(*local_.keyspace);
   MutexLock lock(mu_);
@@ -119,7 +119,7 @@ Status CheckCaughtUp(const membership::ClusterReport& cluster, uint64_t id) {
   return {StatusCode::kBusy, "node " + std::to_string(id) + " has not caught up"};
 }
 
-// Returns an error unless the node is a learner, or another voter has taken its place.
+// Returns an error unless action.node is a learner, or action.successor is another voter and has caught up.
 Status CheckRemoval(const membership::ClusterReport& cluster, const Action& action) {
   const membership::MemberReport* const member = FindMember(cluster, action.node);
   if (member != nullptr && member->role == "learner") return {};
@@ -150,7 +150,7 @@ BalancerAgent::BalancerAgent(const LocalShard& local, Collaborators collaborator
 
 Status BalancerAgent::Start() {
   if (local_.store->state()->sharded())
-    meter_.Refresh();  // So that the first report names the host.
+    meter_.Refresh();  // Measure now, so that the first report already names the host.
   return thread_.Start("kiwi-vitals", kMeasurePeriodMs, [this] {
     if (local_.store->state()->sharded()) meter_.Refresh();
   });
@@ -211,7 +211,7 @@ Status BalancerAgent::CarryOut(const Action& action) {
       return admin.AddNode(local_.node->membership().last_id + 1,
                            {action.spare.host, action.spare.port}, {});
     case ActionKind::kPromote:
-      // The shard has one voter beyond raft.replication-factor until the old one is removed.
+      // Force the promotion, because it exceeds raft.replication-factor by one voter until the old voter is removed.
       KIWI_RETURN_IF_ERROR(CheckCaughtUp(cluster, action.node));
       return admin.PromoteNode(action.node, /*force=*/true);
     case ActionKind::kRemove:

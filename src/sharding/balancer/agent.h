@@ -22,7 +22,7 @@
 
 namespace kiwi::shard {
 
-// Returns what a leader knows about another member.
+// Converts a leader's status of another member into the form that its report carries.
 FollowerVitals VitalsOfFollower(const membership::MemberReport& member);
 
 // Measures this node's vitals, and the sizes of its slots. Refresh does all work that may block, so
@@ -49,7 +49,8 @@ class VitalsMeter {
   const LocalShard local_;
   membership::MembershipAdmin& membership_;
   const std::function<Vitals()> measure_machine_;
-  // Used only by Refresh: the log's totals at its last observed sync, and the mean of that period.
+  // Used only by Refresh: the number and total duration of log syncs when the last new sync was seen, that time, and
+  // the mean duration of the syncs that were new then.
   uint64_t syncs_ = 0;
   uint64_t syncs_ns_ = 0;
   int64_t synced_at_ns_ = 0;
@@ -57,7 +58,7 @@ class VitalsMeter {
 
   mutable Mutex mu_;
   Vitals measured_ KIWI_GUARDED_BY(mu_);
-  // Empty until this node has measured as part of a shard.
+  // Bytes by slot. Empty until the first Refresh in a sharded cluster.
   std::vector<uint64_t> slot_bytes_ KIWI_GUARDED_BY(mu_);
 };
 

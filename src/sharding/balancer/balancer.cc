@@ -14,7 +14,7 @@ namespace kiwi::shard {
 namespace {
 
 constexpr int64_t kBalancerTickMs = 250;
-constexpr int64_t kRoundMs = 1000;  // or Policy::rest_ms, if that is shorter
+constexpr int64_t kRoundMs = 1000;  // Planning interval, unless Policy::rest_ms is shorter.
 constexpr int64_t kQuestionMs = 2000;
 constexpr int64_t kOperatorMs = 10'000;
 constexpr int64_t kActionMs = 30'000;
@@ -114,7 +114,7 @@ Bus::Reply Balancer::InTenure(std::function<void(const Result<std::string>&)> ta
   };
 }
 
-// Polls the spares' states, and sends nodes their scores for their metrics.
+// Asks each spare for its state, and tells each node with a health score below 100 that score, for its metrics.
 void Balancer::Poll(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards) {
   tenure_.polled_ms = snapshot.now_ms;
   const std::vector<Spare>& spares = snapshot.directory.spares;
@@ -138,7 +138,7 @@ void Balancer::Poll(const Snapshot& snapshot, const std::vector<ShardSurvey>& sh
 
 void Balancer::Balance(Snapshot* snapshot, const std::vector<ShardSurvey>& shards,
                        const Policy& policy) {
-  // Cache the sizes, or data that cannot be balanced would make every round fetch them.
+  // Keep the slot sizes for kSizesHoldMs. Otherwise every round would fetch them while the data cannot be balanced.
   if (snapshot->now_ms - tenure_.sizes_ms > kSizesHoldMs) {
     tenure_.sizes.clear();
     tenure_.sizes_ms = snapshot->now_ms;
@@ -188,7 +188,8 @@ Status Balancer::FetchSizes(ShardId shard, Snapshot* snapshot) {
 
 // --- Actions ---
 
-// Sends the action to the shard's leader. Even a pure directory change goes there, so that the members are verified.
+// Sends the action to the leader of its shard. An action that only changes the directory goes there too, so that the
+// leader checks Action::members.
 void Balancer::Begin(const Action& action) {
   KIWI_LOG(kInfo, "the balancer acts action={} description=\"{}\"", action.name(),
            action.description);

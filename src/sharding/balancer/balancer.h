@@ -66,7 +66,7 @@ struct ActionCount {
 // The numbers are part of the wire format.
 enum class BalancerQuestion : uint8_t {
   kHealth,
-  kPlan,  // The next action and the first obstacle, even if the balancer is off or cooling down.
+  kPlan,        // The next action and any obstacle, even if the balancer is off or cooling down.
   kMigrations,  // All migrations needed to balance the data, in execution order.
   kSpares,
 };
@@ -83,7 +83,7 @@ struct BalancerAnswer {
 // Thread-safe.
 class Balancer {
  public:
-  // Called on the balancer's thread.
+  // The balancer's inputs. Both functions are called on its thread.
   struct Sources {
     std::function<std::vector<ReceivedReport>()> reports;
     std::function<Policy()> policy;
@@ -98,11 +98,12 @@ class Balancer {
   // Returns how many actions of each kind have ended while this node led the first shard. Never
   // waits.
   std::vector<ActionCount> action_counts() const;
-  // Waits for the first shard's leader. Returns kBusy if a later call may succeed, and kInvalidArgument without shards.
+  // Sends the question to the leader of shard 1, and waits for the answer. Returns kBusy if a later call may succeed,
+  // and kInvalidArgument in a cluster without shards.
   Result<BalancerAnswer> Ask(BalancerQuestion question);
 
  private:
-  // What the balancer has learned in this node's current term as leader.
+  // The balancer's state for one term in which this node leads shard 1. A new term discards it.
   struct Tenure {
     uint64_t term = 0;
     uint64_t first_index = 0;  // The directory is current once this entry is applied.
@@ -113,7 +114,7 @@ class Balancer {
     int64_t planned_ms = kLongAgoMs;
     int64_t polled_ms = kLongAgoMs;
     bool acting = false;
-    std::string obstacle;  // as last logged
+    std::string obstacle;  // The reason for waiting that was last logged.
   };
   struct Counts {
     std::atomic<uint64_t> succeeded{0};
@@ -122,7 +123,7 @@ class Balancer {
 
   // Balancer's thread only.
   void Tick();
-  // Returns true if this node leads the first shard. Begins a new tenure in a new term.
+  // Returns true if this node leads shard 1. Resets tenure_ if the term has changed.
   bool Leads();
   Snapshot TakeSnapshot() const;
   void Poll(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards);
@@ -132,7 +133,7 @@ class Balancer {
   void Begin(const Action& action);
   void Finish(const Action& action, Status status);
   void Count(const Action& action, const Status& status);
-  // Returns a callback that runs `task` on the balancer's thread, unless the tenure has ended.
+  // Returns a callback that runs `task` on the balancer's thread, unless this node's term as leader has ended by then.
   Bus::Reply InTenure(std::function<void(const Result<std::string>&)> task);
 
   Result<std::string> Answer(const std::string& bytes);

@@ -20,10 +20,10 @@ using identity::State;
 
 constexpr int64_t kCheckInTickMs = 50;
 constexpr int64_t kCheckInPeriodMs = 1000;
-// With many shards the period grows, so that the load on shard 1 does not.
+// With many shards, the check-in period is this long per shard, so that the load on shard 1 stays constant.
 constexpr int64_t kCheckInPeriodMsPerShard = 100;
 constexpr int64_t kCheckInTimeoutMs = 10'000;
-// Other shards would have called within this time.
+// After its start, a node waits this long for a call from another shard before it assumes that there is none.
 constexpr int64_t kListenForShardsMs = 2 * kCheckInPeriodMs;
 
 // The reply to Method::kCheckIn.
@@ -69,8 +69,8 @@ CheckInService::CheckInService(const LocalShard& local, Host host)
   });
 }
 
-// Shard 1 may serve at once only if its applied log shows no witness. Only a sole voter has applied
-// its whole log at this point.
+// A node serves at once if it is blank, or if its whole log is applied and lists no other shard. Only a sole voter has
+// applied its whole log at this point.
 Status CheckInService::Start(bool bootstrap) {
   bootstrap_ = bootstrap;
   KIWI_RETURN_IF_ERROR(CheckBootstrap(bootstrap_, HasWitness()));
@@ -94,7 +94,7 @@ ShardView CheckInService::View() const {
 
 Status CheckInService::Waive() {
   KIWI_ASSIGN_OR_RETURN(const Standing own, Present());
-  // A waiver replaces the confirmation, but does not overrule a shard that objects.
+  // Ask all shards first: a waiver replaces the witness's confirmation, but must not overrule a shard that objects.
   for (const ShardInfo& other : own.state.directory.shards)
     (void)Ask(own, other.id, kCheckInPeriodMs);
   const Condition before = condition();
@@ -125,8 +125,8 @@ bool CheckInService::HasWitness() const {
   return WitnessOf(local_.self->group().shard, local_.store->state()->directory) != kNoShard;
 }
 
-// Returns true shortly after the start, while other shards may still call: a disk rolled back to before the
-// second shard knows of none. A group in its first term cannot have been rolled back.
+// Returns true shortly after the start, while a call may still reveal other shards: a disk rolled back to before the
+// second shard was added lists none. A cluster in its first term cannot have been rolled back.
 bool CheckInService::MayHaveForgottenShards() const {
   return !bootstrap_ && local_.self->leadership().term > 1 &&
          local_.NowMs() - started_ms_ < kListenForShardsMs;
@@ -168,7 +168,7 @@ void CheckInService::CheckInIfDue() {
 
 Status CheckInService::CheckIn() {
   KIWI_ASSIGN_OR_RETURN(const Standing own, Present());
-  // The witness logs the entry and the slots, so they must survive a power failure here.
+  // The witness shard will log this shard's directory entry and slots, so they must first be durable here.
   if (own.state.sharded() && (presented_ != own.shard || slots_ != own.state.directory.slots))
     KIWI_RETURN_IF_ERROR(local_.SyncChanges());
   presented_ = own.shard;
@@ -199,7 +199,7 @@ Status CheckInService::Ask(const Standing& own, ShardId other, int64_t timeout_m
                             other, Method::kCheckIn, Encode(own), timeout_ms)));
   if (testimony.verdict.state < State::kBehind && !own.HasWitness(other)) return {};
   if (testimony.verdict.state == State::kBehind) {
-    // Ignore the verdict if the shard has changed since: the witness may have seen the newer state.
+    // Ignore kBehind if this shard has changed since `own` was taken: the other shard may have seen the newer state.
     KIWI_ASSIGN_OR_RETURN(const Standing now, Present());
     if (now != own) return {};
   }
@@ -221,15 +221,16 @@ void CheckInService::Watch() {
     host_.bar({{.cluster_id = group.cluster_id, .shard = group.shard, .generation = successor}});
   }
   if (const Status status = CheckBootstrap(bootstrap_, HasWitness()); !status.ok()) {
-    local_.node->driver().Retire();  // As leader, it would block its shard.
+    // Leave Raft: as leader, this node would keep its whole shard from serving.
+    local_.node->driver().Retire();
     return Settle({State::kBarred, std::string(status.message())});
   }
   AskGroup();
 }
 
-// A follower adopts its leader's condition. A waiting leader adopts that of a serving follower that has
-// accepted its log. A leader without cluster-enabled refuses the call; the follower then serves if its
-// applied log shows that there are no other shards.
+// Asks the other members whether this shard may serve. A follower adopts its leader's condition. A waiting leader
+// adopts that of a serving follower that has accepted its log. A leader without cluster-enabled refuses the call; the
+// follower then serves if its applied log shows that there are no other shards.
 void CheckInService::AskGroup() {
   const bool waits = condition().state == State::kWaiting;
   if (!waits && (local_.node->is_leader() || !HasWitness())) return;
@@ -269,7 +270,8 @@ Result<std::string> CheckInService::Testify(const std::string& request) {
   if (const Condition now = condition(); now.state >= State::kBehind)
     return Status(StatusCode::kBusy, "it is " + std::string(NameOf(now.state)) + " itself");
 
-  // Prefer the verdict on copies: a copy may also be behind, but recovering it would bar the original shard.
+  // JudgeCopies wins a tie with Judge. A copy may also be behind, but Judge would advise a recovery, which would shut
+  // out the original shard.
   const std::vector<Address> places = PlacesOfCopies(subject, own.state.directory);
   const Condition of_copies =
       JudgeCopies(subject, own.state.directory, identity::Survey(*local_.nodes, places));
@@ -278,7 +280,7 @@ Result<std::string> CheckInService::Testify(const std::string& request) {
     return Encode(testimony);
 
   KIWI_ASSIGN_OR_RETURN(const bool logged, local_.LogIfNew(UpdateShard{subject.shard}));
-  // A recovery may have given the shard slots whose migration this witness has missed.
+  // Merge the subject's slot map: a recovery may have given it slots whose migration this witness has missed.
   KIWI_ASSIGN_OR_RETURN(const bool merged,
                         local_.LogIfNew(MergeDirectory{{.slots = subject.state.directory.slots}}));
   const bool lacks_users = subject.shard.users_version < own.shard.users_version;

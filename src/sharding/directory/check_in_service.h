@@ -18,8 +18,9 @@ namespace kiwi::shard {
 class CheckInService {
  public:
   struct Host {
-    std::function<void(const identity::Bar&)> bar;  // Bars this node's disk. May block.
-    // Receives each new condition, perhaps with all stripes held. Must not block.
+    // Marks this node's disk as outdated for good, so that it no longer serves. May block.
+    std::function<void(const identity::Bar&)> bar;
+    // Called whenever the result of the check-in changes, perhaps with all stripes held. Must not block.
     std::function<void(const identity::Condition&)> on_condition;
     // Called repeatedly on a thread of the service while the cluster has a directory.
     std::function<void()> on_sharded;
@@ -33,15 +34,15 @@ class CheckInService {
   Status Start(bool bootstrap);
   void Stop();
 
-  // Never waits.
+  // Returns this node's shard state and the result of its check-in. Never waits.
   ShardView View() const KIWI_EXCLUDES(mu_);
-  // Lets this leader and its shard serve without the witness, after asking all shards. Returns
-  // kInvalidArgument if the shard is behind or barred.
+  // Lets this leader and its shard serve without the witness's confirmation. Asks all shards first, and returns
+  // kInvalidArgument if this shard is behind or barred.
   Status Waive() KIWI_EXCLUDES(mu_);
 
  private:
   identity::Condition condition() const KIWI_EXCLUDES(mu_);
-  // Applies a verdict. A serving node does not go back to waiting, and only a verdict `from_leader`
+  // Makes `verdict` this node's condition. A serving node does not go back to waiting, and only a verdict `from_leader`
   // ends kBehind or kBarred.
   void Settle(const identity::Condition& verdict, bool from_leader = false) KIWI_EXCLUDES(mu_);
   bool HasWitness() const;
@@ -49,15 +50,15 @@ class CheckInService {
   ShardInfo OwnEntry() const;
   // Returns this leader's Standing, after it has applied everything committed.
   Result<Standing> Present();
-  // Asks another shard, and applies its verdict. Any shard may object, but only the witness
-  // confirms.
+  // Checks in with the shard `other`, and applies its verdict. Any shard may find this one outdated, but only the
+  // witness shard (WitnessOf) can let it serve.
   Status Ask(const Standing& own, ShardId other, int64_t timeout_ms);
 
-  // These run on presenter_.
+  // These methods run on the thread presenter_.
   void CheckInIfDue();
   Status CheckIn();
 
-  // These run on witness_, which never waits for another shard's presenter_.
+  // These methods run on the thread witness_. It never waits for another shard's presenter_, which could deadlock.
   void Watch();
   void AskGroup();
   Result<std::string> Testify(const std::string& request);

@@ -129,7 +129,7 @@ void Reporter::RefreshOwn(std::shared_ptr<const ShardState> state) {
   exchange_.SetOwn(std::move(own), state->directory, refreshed_ms_);
 }
 
-// A busy stripe keeps its last count, so that a long command does not silence the node.
+// Counts this node's keys. Reuses the last count of a locked stripe, so that a long command does not delay reports.
 uint64_t Reporter::CountKeys() {
   for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
     const keyspace::StripeLock lock(*local_.keyspace, keyspace::StripeSet::Of(stripe),
@@ -190,7 +190,8 @@ Result<std::string> Reporter::OnAnnouncement(const std::string& request) {
 namespace {
 
 constexpr int64_t kAdminTimeoutMs = 20'000;
-constexpr int64_t kDirectoryTickMs = 60'000;  // The reporter wakes the thread.
+// Long, because the reporter wakes the thread on changes.
+constexpr int64_t kDirectoryTickMs = 60'000;
 constexpr int64_t kForgetTimeoutMs = 5000;
 
 // The request of Method::kAdminister. The reply is a ShardId.
@@ -203,7 +204,7 @@ struct AdminRequest {
 
 Status Unfit(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
 
-// Returns an error unless clients and the other shards can reach the nodes.
+// Returns an error unless clients and shard 1, whose membership is `first`, can reach all nodes of `group`.
 Status CheckReachable(const raft::Membership& group, const raft::Membership& first) {
   const auto loopback = [](const raft::Member& m) { return IsLoopbackAddress(m.raft_host); };
   for (const raft::Member& member : group.members) {
@@ -292,13 +293,13 @@ Result<ShardId> DirectoryService::Order(const ShardOrder& order) {
   return DecodeMessage<ShardId>(reply);
 }
 
-// The first shard logs nothing until it serves: each change raises the directory's version, which
-// could hide that the shard's disks are an older copy.
+// Logs the directory changes learned from reports. Shard 1 logs none until it has checked in: each change raises the
+// directory's version, which could hide that the shard's disks are an older copy.
 void DirectoryService::LogReportedChanges() {
   for (const DirectoryChange& change : reporter_.TakeChanges()) {
     if (!local_.node->is_leader() || (local_.store->state()->id == kFirstShard && !local_.serves()))
       return;
-    (void)local_.LogIfNew(change);  // A lost change is reported again.
+    (void)local_.LogIfNew(change);  // After a failure, later reports bring the change again.
   }
 }
 
@@ -347,8 +348,8 @@ Status DirectoryService::Prepare(bool grows, const Actor& actor) {
   return local_.LogDurably(CreateDirectory{DescribeShard(group)}, actor);
 }
 
-// Lists the spare under the address that it announces, because the shard's members and the planner
-// will know it by that.
+// Lists the spare under the address that it announces itself, because the shard's members and the planner will identify
+// it by that address.
 Result<ShardId> DirectoryService::Serve(const ListSpare& order, const Actor& actor) {
   const identity::Surveyed node = identity::Survey(*local_.nodes, {&order.address, 1}).front();
   const std::string refusal = node.view ? WhyNoSpare(*node.view) : node.error;
@@ -372,7 +373,7 @@ Result<ShardId> DirectoryService::Serve(const AddShard& order, const Actor& acto
   return shard->id;
 }
 
-// Creating the directory cannot be undone, so all checks of the nodes come first.
+// Founds a new shard on the blank `nodes`. Checks them all first, because creating the directory cannot be undone.
 Result<raft::Membership> DirectoryService::Found(std::span<const identity::Surveyed> nodes,
                                                  const Actor& actor) {
   const raft::Membership first = local_.node->membership();
@@ -404,7 +405,7 @@ Result<ShardId> DirectoryService::Serve(const RemoveShard& request, const Actor&
   const ForgetShard forget = {.shard = id, .directory = state.directory};
   const UnlistShard unlist = {.shard = id, .expected_version = state.directory.version};
   KIWI_RETURN_IF_ERROR(ApplyDirectoryChange(state, unlist));
-  // Log a no-op as the actor, so that the user's rights are checked before other shards act.
+  // Log a no-op in the user's name, so that the user's rights are checked before other shards act.
   KIWI_RETURN_IF_ERROR(local_.LogDurably(CreateDirectory(), actor));
   if (forget.directory.Find(id) == nullptr) return id;
 

@@ -23,8 +23,8 @@
 
 namespace kiwi::shard {
 
-// Runs this node's ReportExchange: collects the node's facts, sends and receives the reports, and
-// tells the router who leads. Thread-safe.
+// Runs this node's ReportExchange: builds the node's own report, sends and receives reports, and tells the Router who
+// leads each shard. Thread-safe.
 class Reporter {
  public:
   // `roster` must outlive the reporter. `on_changes` is called on the reporter's thread when TakeChanges has
@@ -40,10 +40,10 @@ class Reporter {
 
   // Returns a summary for each shard of the directory, in its order.
   std::vector<ShardSummary> Summaries(const Directory& directory) const KIWI_EXCLUDES(mu_);
-  // Returns the last report of each listed node, this one included, that has reported in this leader's term.
-  // A new leader of the first shard has all of them after a few periods. A follower has none.
+  // Returns the last report of each listed node, this one included, that has reported in this leader's term. A new
+  // leader of shard 1 has all reports after a few seconds. On a follower the list is empty.
   std::vector<ReceivedReport> Reports() const KIWI_EXCLUDES(mu_);
-  // Returns the time since the first shard's leader last answered a report, or else since the first
+  // Returns the time since the leader of shard 1 last answered a report or, if it never has, since this node's first
   // report. Nearly 0 on that leader itself.
   int64_t FirstShardSilenceMs() const KIWI_EXCLUDES(mu_);
   std::vector<DirectoryChange> TakeChanges() KIWI_EXCLUDES(mu_);
@@ -64,7 +64,7 @@ class Reporter {
   std::function<Vitals()> vitals_;
 
   // Reporter's thread only.
-  std::shared_ptr<const ShardState> reported_;  // as last given to the exchange
+  std::shared_ptr<const ShardState> reported_;  // The state last passed to exchange_.
   std::shared_ptr<const ShardState> synced_;    // last state whose directory a majority has synced
   uint64_t reported_leader_ = 0;
   bool reported_serves_ = false;
@@ -80,19 +80,19 @@ class Reporter {
 // One node's view of the shards.
 struct KnownShards {
   std::shared_ptr<const ShardState> state;  // Never null.
-  // One for each shard of the state's directory, in the same order.
+  // One summary for each shard of state->directory, in the same order.
   std::vector<ShardSummary> summaries;
   uint64_t cluster_id = 0;
 };
 
-// Makes a shard without slots of the blank nodes at these raft addresses.
+// Founds a new shard, which has no slots yet, on the blank nodes at these Raft addresses.
 struct AddShard {
   std::vector<Address> addresses;
 
   static auto Fields(auto& o) { return std::tie(o.addresses); }
 };
 
-// With `force`, all other shards must confirm the removal instead of this one, which may be dead.
+// Removes a shard without slots. The shard must confirm that itself, or with `force`, all other shards must.
 struct RemoveShard {
   ShardId shard = kNoShard;
   bool force = false;
@@ -100,7 +100,8 @@ struct RemoveShard {
   static auto Fields(auto& o) { return std::tie(o.shard, o.force); }
 };
 
-// The order is part of the wire format. AddShard, SwitchBalancer and ListSpare create the directory if there is none.
+// An operator's request to change the directory. The order of the alternatives is part of the wire format. AddShard,
+// SwitchBalancer and ListSpare create the directory if there is none.
 using ShardOrder =
     std::variant<AddShard, RemoveShard, DrainShard, SwitchBalancer, ListSpare, UnlistSpare>;
 
@@ -117,10 +118,10 @@ class DirectoryService {
   // The balancer adds vitals to the reports, and reads the reports, through this object.
   Reporter& reporter() { return reporter_; }
 
-  // Answers from memory, and never waits.
+  // Returns this node's view of all shards. Never waits.
   KnownShards Describe();
-  // Has the first shard's leader carry out the order for the client that this thread serves, and returns the number of
-  // an added shard. It blocks, so a net loop must not call it. After kBusy, the order may have taken effect and
+  // Sends `order` to the leader of shard 1 in the name of this thread's client, and waits for the result, so a net loop
+  // must not call it. Returns the new shard's number for AddShard. After kBusy, the order may have taken effect and
   // should be repeated; other errors are final.
   Result<ShardId> Order(const ShardOrder& order);
 
@@ -131,7 +132,7 @@ class DirectoryService {
   Result<std::string> Forget(const std::string& request);
   Result<std::string> Administer(const std::string& request);
 
-  // These run on the first shard's leader.
+  // These methods run on the leader of shard 1.
   Result<ShardId> Serve(const AddShard& order, const Actor& actor);
   Result<ShardId> Serve(const RemoveShard& order, const Actor& actor);
   Result<ShardId> Serve(const ListSpare& order, const Actor& actor);

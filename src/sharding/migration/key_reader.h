@@ -44,14 +44,14 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
  public:
   using Send = FunctionRef<Status(Chunk)>;
 
-  // Converts all times to Unix times with the one `unix_offset_ms`, which preserves their
+  // Converts all times to Unix times with the same `unix_offset_ms`, so that a clock change does not alter their
   // differences.
   KeyReader(const LocalShard& local, SlotSet slots, int64_t unix_offset_ms);
   ~KeyReader() override;
   KeyReader(const KeyReader&) = delete;
   KeyReader& operator=(const KeyReader&) = delete;
 
-  // Returns the memory that the slots take, or 0 after the first round.
+  // Returns the memory of the slots that the scan has not finished: all slots at first, and 0 after the first round.
   uint64_t Bytes() const;
   // Sends everything that changed before the call; the first round sends all keys. The reader is
   // unusable after an error.
@@ -66,7 +66,7 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
     int64_t work_ns = 0;
     uint64_t charged_bytes = 0;  // Its share of backlog_bytes_.
   };
-  // How the changes of the current write reach the target.
+  // How the changes of the current write reach the target: as whole values, as the command, or as an HDEL.
   enum class Route : uint8_t { kValues, kCommand, kExpiredFields };
 
   void BeginWrite(const keyspace::Db& db) override;
@@ -75,7 +75,7 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   void OnFieldsExpired(std::string_view key, const keyspace::ExpiredFields& fields) override;
   void OnKeysReplaced() override;
 
-  uint64_t BytesOfKeys() const;  // The memory of keys_.
+  uint64_t BytesOfKeys() const;  // Returns the memory of the objects named in keys_.
 
   bool IsCurrent(std::string_view key) const KIWI_REQUIRES(mu_);
   void MakeStale(std::string_view key) KIWI_REQUIRES(mu_);
@@ -86,14 +86,14 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   void Charge(uint64_t bytes) KIWI_REQUIRES(mu_);
 
   void Listen(Listener* listener);
-  // Returns the stored keys, including those that have expired.
+  // Returns a view of database 0 that includes expired keys.
   keyspace::Db StoredKeys() const;
-  // The caller holds the key's stripe. `object` is null for a missing key.
+  // Returns the queue item for a key. The caller holds the key's stripe. `object` is null for a missing key.
   Item ReadKey(std::string_view key, const keyspace::Object* object) const;
   void ReadPage();
-  // Returns false if the round has no stale key left.
+  // Queues the value of one stale key of this round. Returns false if none is left.
   bool ReadStaleKey();
-  // Sends the items that are queued now. The last ones may stay in chunk_.
+  // Sends the items that are queued now. The last ones may stay in chunk_ until that is full.
   Status SendQueued(Send send);
   Status SendItem(Item item, Send send);
   Status SendEntry(const commands::ChunkEntry& entry, uint64_t growth_bytes, int64_t work_ns,
@@ -114,12 +114,12 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   uint64_t bytes_before_ = 0;
   int64_t begin_ns_ = 0;
 
-  // A key's state changes only while its stripe is held too.
+  // A key turns current or stale only while both mu_ and the key's stripe are held.
   mutable Mutex mu_;
   uint32_t scan_slot_ KIWI_GUARDED_BY(mu_) = 0;  // The scan has finished all lower slots.
   uint64_t cursor_ KIWI_GUARDED_BY(mu_) = 0;     // The scan's place in the next slot.
   Keys early_ KIWI_GUARDED_BY(mu_);              // Keys queued before the scan reached them.
-  Keys this_round_ KIWI_GUARDED_BY(mu_);         // Stale keys that were current before.
+  Keys this_round_ KIWI_GUARDED_BY(mu_);         // Stale keys that this round must send again.
   Keys next_round_ KIWI_GUARDED_BY(mu_);
   std::deque<Item> queue_ KIWI_GUARDED_BY(mu_);
   uint64_t backlog_bytes_ KIWI_GUARDED_BY(mu_) = 0;  // memory of the key sets and queued writes

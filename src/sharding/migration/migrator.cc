@@ -58,11 +58,11 @@ void HandoverGate::DropEnded(int64_t now_ms) {
 namespace {
 
 constexpr size_t kChunksInFlight = 8;
-// Clients wait during a freeze. The limit allows for an election in the target.
+// The longest time that slots stay frozen, during which their clients wait. It allows for an election in the target.
 constexpr int64_t kFreezeMsMax = 3000;
 // A target that is silent for this long is unreachable. The limit allows for an election.
 constexpr int64_t kSilenceMsMax = 10'000;
-// Limit for a busy target, for example one with another import.
+// A migration fails if its target stays busy for this long, for example with another import.
 constexpr int64_t kBusyMsMax = 300'000;
 
 Status GiveUp(std::string why) { return {StatusCode::kAborted, std::move(why)}; }
@@ -132,8 +132,8 @@ Status Export::Copy() {
   KIWI_RETURN_IF_ERROR(SendRound());
   AwaitResume(Phase::kCopying);
   for (;;) {
-    // Check that the witness answers, or the slots would stay unavailable after the commit. The witness
-    // ignores this step for a migration that is not committed.
+    // Check that the witness shard answers, because the slots stay unavailable until it has logged the commit. It
+    // ignores this step, since the migration is not committed yet.
     KIWI_RETURN_IF_ERROR(channel_.SendToWitness(migration_));
     KIWI_RETURN_IF_ERROR(CatchUp());
     if (controls_.gate.Enter(channel_.NowMs())) return {};
@@ -151,7 +151,7 @@ Status Export::AwaitGate() {
   return {};
 }
 
-// Sends rounds of changes until one is short. The last round predicts the length of the freeze.
+// Sends rounds of changes until one is short, because the freeze will last about as long as the last round.
 Status Export::CatchUp() {
   constexpr int kSetbacksMax = 10;
   constexpr int64_t kShortRoundMs = 20;
@@ -227,8 +227,8 @@ Status Export::SendStep(const Step& step) {
   }
 }
 
-// Expiry times are sent as Unix times, so a clock that is wrong for a single chunk can make keys
-// vanish.
+// Checks both shards' clocks after each reply. Expiry times are sent as Unix times, so a clock that is wrong for a
+// single chunk can make keys vanish.
 Status Export::CheckClocks(int64_t sent_unix_ms, std::string_view reply) const {
   if (std::abs(local_.node->ReadTime().unix_offset_ms - unix_offset_ms_) >
       commands::kClockSkewMsMax)
@@ -287,7 +287,8 @@ Status Migrator::Cancel() {
   return local_.store->Execute(commands::MakeStepCommand({StepKind::kCancel}));
 }
 
-// Reads the gate before the state, so no handover is missed: a migration leaves the gate after its commit is applied.
+// Reads gate.occupied() before the shard's state. A migration calls Leave only after its commit is applied, so a
+// running handover shows in at least one of the two.
 Status Migrator::Hold(uint64_t id, int64_t duration_ms) {
   const int64_t now_ms = channel_.NowMs();
   KIWI_RETURN_IF_ERROR(controls_.gate.Hold(id, now_ms, now_ms + duration_ms));
@@ -365,7 +366,7 @@ Status Migrator::SendToTarget(const Step& step) {
   if (step.kind == StepKind::kWitness) return channel_.SendToWitness(step.migration);
   if (state()->directory.Find(step.migration.target) == nullptr)
     return {StatusCode::kInvalidArgument, "the target has been removed"};
-  // The target is busy for a moment if its clock is behind.
+  // Retry on kBusy: the target refuses kActivate until its clock reaches the time of the commit.
   for (const int64_t end_ms = channel_.NowMs() + kTimeoutMs;;) {
     Channel::Pending pending = channel_.Send({.step = step}, {}, kTimeoutMs);
     Status status = channel_.Await(pending).status();

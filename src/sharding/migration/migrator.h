@@ -21,17 +21,17 @@ namespace kiwi::shard {
 
 // Lets a backup keep this shard from giving slots away while all shards write their checkpoints.
 //
-// A migration must enter the gate before it freezes its slots. Holds live in one node's memory, and
-// expire. Losing one is safe, because a backup checks that it has every slot.
+// A migration calls Enter before it freezes its slots, and a backup calls Hold to make Enter fail. Holds live in one
+// node's memory, and expire. Losing one is safe, because a backup checks that it has every slot.
 //
 // Thread-safe. All times are monotonic.
 class HandoverGate {
  public:
-  // Sets the time at which a hold ends. Returns kInvalidArgument if there are too many others.
+  // Sets the hold `id`, which makes Enter fail until `until_ms`. Returns kInvalidArgument if too many holds exist.
   Status Hold(uint64_t id, int64_t now_ms, int64_t until_ms) KIWI_EXCLUDES(mu_);
   bool IsHeld(int64_t now_ms) KIWI_EXCLUDES(mu_);
 
-  // Returns false during a hold. Otherwise the gate is occupied until Leave is called.
+  // Returns false while a backup holds migrations back. Otherwise occupied() is true until Leave is called.
   bool Enter(int64_t now_ms) KIWI_EXCLUDES(mu_);
   void Leave() KIWI_EXCLUDES(mu_);
   bool occupied() const KIWI_EXCLUDES(mu_);
@@ -44,9 +44,10 @@ class HandoverGate {
   bool occupied_ KIWI_GUARDED_BY(mu_) = false;
 };
 
-// Values that exports share with other threads.
+// State that an Export shares with other threads.
 struct ExportControls {
-  std::atomic<Phase> pause{Phase::kQueued};  // kQueued pauses nothing.
+  // The phase in which tests pause migrations; kQueued for none.
+  std::atomic<Phase> pause{Phase::kQueued};
   std::atomic<uint64_t> keys_sent{0};
   std::atomic<uint64_t> bytes_sent{0};
   std::atomic<int64_t> frozen_at_ns{0};  // monotonic time of the last freeze
@@ -60,7 +61,7 @@ class Export {
   Export(const LocalShard& local, const ServiceThread* thread, Migration migration,
          ExportControls* controls);
 
-  // Returns when the migration is decided, this node no longer leads, or the thread is stopping.
+  // Runs the migration until it is committed or aborted, this node no longer leads, or the thread is stopping.
   void Run();
 
  private:
@@ -75,11 +76,11 @@ class Export {
   Status Perform(const ExportDriver::Action& action);
   void AwaitResume(Phase phase) const;
 
-  // Returns ok once the slots may be frozen.
+  // Sends all keys, and then the changes until few are left. Returns ok once the slots may be frozen.
   Status Copy();
   // Sends the changes until few are left.
   Status CatchUp();
-  // Waits until no backup holds the gate, but at most for a second.
+  // Waits while a backup holds migrations back (HandoverGate), but at most for a second.
   Status AwaitGate();
   Status SendRound();
   // Sends the next chunk, and waits while too many are in flight.
@@ -90,7 +91,7 @@ class Export {
   Status SendStep(const Step& step);
   // Returns an error if the target's time in `reply` is too far from this shard's, or if this shard's clock has jumped.
   Status CheckClocks(int64_t sent_unix_ms, std::string_view reply) const;
-  // Returns ok after a pause if a request that has failed with `error` should be sent again.
+  // Decides whether to resend a request that failed with `error`. Returns ok after a short pause, or the final error.
   Status MayRetry(const Status& error);
   int64_t TimeoutMs() const;
 
@@ -109,7 +110,7 @@ class Export {
   int64_t thaw_ms_ = 0;      // deadline of the freeze; 0 before it
 };
 
-// Counts this node's work as a leader since it started.
+// Counts the migrations that this node has run as the source's leader since the process started.
 struct MigrationStats {
   uint64_t committed = 0;
   uint64_t aborted = 0;
@@ -118,8 +119,8 @@ struct MigrationStats {
   int64_t last_wait_us = 0;  // From the last freeze to the target's activation.
 };
 
-// Copies on one background thread, and tells the targets the outcomes on another, so that a long
-// copy does not delay them. One thread calls Start and Stop.
+// Runs this shard's outgoing migrations. One background thread copies the keys, and another tells the targets the
+// outcomes, so that a long copy does not delay those messages. One thread calls Start and Stop.
 class Migrator {
  public:
   // Create before the node starts.
@@ -134,7 +135,7 @@ class Migrator {
   Status Begin(ShardId target, const SlotSet& slots);
   // Aborts all migrations from this shard that are not committed. Returns kInvalidArgument if there is none.
   Status Cancel();
-  // Prevents new handovers of slots for `duration_ms`, and replaces an earlier hold with this id.
+  // Keeps migrations from freezing and handing over slots for `duration_ms`. Replaces an earlier hold with this id.
   // Returns kBusy if a handover is still running; the hold is set nevertheless.
   Status Hold(uint64_t id, int64_t duration_ms);
   std::shared_ptr<const ShardState> state() const { return local_.store->state(); }

@@ -102,11 +102,11 @@ Status StepServer::ApplyAndSync(const StepRequest& request) {
   return kind == StepKind::kBegin ? Status() : channel_.Sync();
 }
 
-// Chunks need no sync of their own, because the sync of kReady covers them.
+// Proposes a chunk, and replies once it is applied. It waits for no sync, because the sync of kReady covers all chunks.
 void StepServer::StoreChunk(const StepRequest& request, std::string keys, const Bus::Reply& reply) {
   if (!request.urgent && local_.node->proposer().holds_bulk())
     return reply(Status(StatusCode::kBusy, "the target is waiting for a checkpoint"));
-  // Applying would refuse the chunk too, but each attempt would fill the log.
+  // Refuse the chunk while old keys are being purged. Applying would refuse it too, but each retry would fill the log.
   const std::shared_ptr<const ShardState> state = local_.store->state();
   if (const Migration* const import = CurrentImport(*state);
       import != nullptr && state->garbage.Overlaps(import->slots))
@@ -154,7 +154,7 @@ Status StepServer::Reserve(uint64_t bytes) {
   for (int attempt = 0; attempt < kAttemptsMax; ++attempt) {
     if (memory_.Take(MemoryLimit(), bytes)) return {};
     if (!local_.store->state()->garbage.empty()) return TargetIsPurging();
-    // Clients may have evicted enough meanwhile.
+    // If nothing can be evicted, try once more, because clients' writes may have evicted enough meanwhile.
     if (!evict_(bytes)) return memory_.Take(MemoryLimit(), bytes) ? Status() : TargetIsFull();
     // Wait for the evictions by logging an empty record after them. Otherwise the next attempt
     // could choose the same keys, and count their bytes twice.

@@ -21,7 +21,7 @@ struct StepRequest {
   Step step;
   // Memory needed by the slots of a kBegin, or the keys of a kChunk.
   uint64_t growth_bytes = 0;
-  // The target must have reached the source's feature level, and its version of the users, functions and settings.
+  // The source's feature level and commands::SharedVersion. The target refuses the slots until it has reached both.
   uint64_t feature_level = 0;
   uint64_t shared_version = 0;
   bool urgent = false;  // The slots are frozen, so the chunk does not yield to clients.
@@ -49,7 +49,7 @@ class Channel {
   Pending Send(const StepRequest& request, std::string_view keys, int64_t timeout_ms) const;
   Result<std::string> Await(Pending& pending) const { return local_.waiter->Await(pending); }
 
-  // Makes this shard's witness log and sync a committed migration. All errors are kBusy.
+  // Makes this shard's witness (shard/core/check_in.h) log and sync a committed migration. All errors are kBusy.
   Status SendToWitness(const Migration& migration) const;
 
   int64_t NowMs() const { return local_.NowMs(); }
@@ -63,8 +63,7 @@ class Channel {
 // thread calls Start and Stop.
 class StepServer {
  public:
-  // Proposes evictions that free this many bytes, or part of them. Returns false if it proposes
-  // none.
+  // Proposes evictions that free up to `bytes`. Returns false if it proposes none.
   using Evict = std::function<bool(uint64_t bytes)>;
 
   // Create before the node starts. `memory` and this object must outlive the Raft node's threads.
@@ -80,10 +79,10 @@ class StepServer {
   Result<std::string> MakeReply(const Status& status) const;
   // Returns an error if this shard cannot take the slots now.
   Status CheckOffer(const StepRequest& request) const;
-  // Returns an error if the bytes cannot fit under maxmemory even with evictions, so that no key is
-  // evicted needlessly.
+  // Returns an error if `bytes` cannot fit under maxmemory even with evictions, so that a hopeless import evicts no
+  // keys.
   Status CheckRoom(uint64_t bytes) const;
-  // Takes the bytes from the budget, and evicts keys if that is needed and allowed.
+  // Reserves `bytes` in the MemoryBudget, and evicts keys if that is needed and allowed.
   Status Reserve(uint64_t bytes);
   uint64_t MemoryLimit() const;
 
@@ -95,10 +94,10 @@ class StepServer {
   request::MemoryBudget& memory_;
   const Evict evict_;
   const Channel channel_{local_};
-  std::atomic<bool> purging_{false};  // A purge is in the log.
+  std::atomic<bool> purging_{false};  // A purge command has been proposed and not finished.
   Migration watched_;                 // The current import, as last seen.
-  int64_t changed_ms_ = 0;            // Monotonic.
-  int64_t inquired_ms_ = 0;           // Monotonic.
+  int64_t changed_ms_ = 0;            // Monotonic time at which watched_ last changed.
+  int64_t inquired_ms_ = 0;           // Monotonic time of the last kInquire or change.
   ServiceThread thread_;
 };
 

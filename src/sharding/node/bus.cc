@@ -52,11 +52,12 @@ std::vector<Address> RaftSelf::peers() const {
 
 namespace {
 
-// The body of a reply is the handler's result, or the message of an error.
+// The head of a reply. The body that follows is the handler's result, or the message of an error.
 struct BusReplyHead {
   StatusCode code = StatusCode::kOk;
   bool handled = false;
-  uint64_t generation = 0;  // The newest known generation of a refused caller's shard.
+  // On a refusal: the newest generation of the caller's shard that the called node knows.
+  uint64_t generation = 0;
   std::optional<Leadership> leader;
 
   static auto Fields(auto& h) { return std::tie(h.code, h.handled, h.generation, h.leader); }
@@ -67,7 +68,7 @@ raft::CallMessage EncodeBusReply(Result<std::string> result, BusReplyHead head) 
   return {Encode(head), result.ok() ? *std::move(result) : std::string(result.status().message())};
 }
 
-// A code that comes from another node may be out of range.
+// Builds the Status for another node's error. A code that this build does not know becomes kSerialization.
 Status RemoteError(StatusCode code, std::string message) {
   const bool known = code > StatusCode::kOk && code <= StatusCode::kAborted;
   return {known ? code : StatusCode::kSerialization, std::move(message)};
@@ -93,7 +94,7 @@ struct RequestHead {
   Group from;
   ShardId shard = kNoShard;  // The receiver's shard, and its generation as the sender knows it.
   uint64_t generation = 0;
-  std::optional<Address> sender;  // As its directory lists it.
+  std::optional<Address> sender;  // The sender's address, as its own directory lists it.
 
   bool CrossesShards() const { return shard != kNoShard && shard != from.shard; }
   static auto Fields(auto& h) {
@@ -125,7 +126,7 @@ void Bus::Call(const Address& to, Method method, std::string request, int64_t ti
 
 void Bus::Try(const Address& to, ShardId shard, Method method,
               std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done) {
-  // A barred node misses changes of users, so its clients must not act on other nodes.
+  // A removed or outdated (barred) node misses changes of users, so its clients must not act on other nodes.
   if (self_.barred()) return done(Status(StatusCode::kConfig, "this node is barred"), {});
   const Group own = self_.group();
   auto on_reply = [done = std::move(done), own, successor = successor_](
@@ -210,12 +211,12 @@ void RefusingBus::OnCall(raft::CallMessage request, raft::Callee::Reply reply) {
 
 namespace {
 
-// Hints may name nodes that the directory lacks, so its size does not bound a search.
+// Bounds the nodes that one call tries. The shard's size does not, because redirects may name unlisted nodes.
 constexpr size_t kTriedNodesMax = 32;
 
 }  // namespace
 
-// One call of CallLeader, which has one request in flight at a time.
+// The state of one call of CallLeader, which has one request in flight at a time.
 struct Router::Search {
   ShardId shard = kNoShard;
   Method method = {};

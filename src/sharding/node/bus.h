@@ -46,7 +46,7 @@ struct Group {
   static auto Fields(auto& g) { return std::tie(g.cluster_id, g.shard, g.generation); }
 };
 
-// This node's state, leader and peers. Implementations are thread-safe, and never wait for a disk.
+// Gives the bus this node's state, leader and peers. Implementations are thread-safe, and never wait for a disk.
 class Self {
  public:
   virtual ~Self() = default;
@@ -55,8 +55,7 @@ class Self {
   virtual uint64_t id() const = 0;
   // Returns the id of the shard's leader, or 0. Takes no lock.
   virtual uint64_t leader() const = 0;
-  // Returns true once this node knows that it was removed, or that its generation has ended. Takes
-  // no lock.
+  // Returns true once this node knows that it was removed, or that a recovery has replaced its shard. Takes no lock.
   virtual bool barred() const = 0;
   // group, leadership and peers take the lock of the Raft core.
   virtual Group group() const = 0;
@@ -95,7 +94,7 @@ enum class Method : uint8_t {
   kVouch = 6,
   // sharding/migration uses 10 to 19.
   kMigrationStep = 10,
-  kMigrationChunk = 11,  // uses the bulk lane
+  kMigrationChunk = 11,  // Sent as bulk traffic, so that it does not delay other calls.
   // sharding/publish uses 20.
   kPublish = 20,
   // sharding/shared uses 21 to 29.
@@ -106,7 +105,7 @@ enum class Method : uint8_t {
   kBalancerRequest = 30,
   kBalancerAction = 31,
   kSlotSizes = 32,
-  kSpareState = 33,  // A blank node serves only this one.
+  kSpareState = 33,  // The only method that a blank node serves.
   kScore = 34,
 };
 
@@ -116,7 +115,7 @@ struct RequestHead;
 // not block.
 class Bus final : private raft::Callee {
  public:
-  // An error reaches the caller with its code and its message.
+  // Passes the result to the caller. An error keeps its code and its message.
   using Reply = std::function<void(Result<std::string>)>;
   // A handler calls `reply` at most once, on any thread, at once or later, even after the bus is gone.
   using Handler = std::function<void(std::string request, Reply reply)>;
@@ -135,7 +134,7 @@ class Bus final : private raft::Callee {
   // leader, which may have been deposed without knowing it. Other nodes reply with kNotLeader.
   void Handle(Method method, Handler handler);
   void HandleOnLeader(Method method, Handler handler);
-  // While this node is blank, `watch` receives the shard that each caller expects here. Call before
+  // While this node is blank, calls `watch` with the shard to which each caller thinks this node belongs. Call before
   // the server starts.
   void WatchWhileBlank(std::function<void(ShardId)> watch) { watch_ = std::move(watch); }
   // Sends a request to a node, which may be this one, and calls `done` exactly once. Requests of
@@ -144,13 +143,13 @@ class Bus final : private raft::Callee {
   // - kConfig: the node refuses this one or belongs to another cluster, or this node is barred;
   // - kNetwork: no reply came in time, or the connection failed. The request may have arrived.
   void Call(const Address& to, Method method, std::string request, int64_t timeout_ms, Reply done);
-  // Like Call, for callers that try several nodes. The request is not copied. Unless `shard` is
-  // kNoShard, a node of another shard refuses with kConfig.
+  // Works like Call, but tells `done` whether the request may have been handled, so that the caller can try another
+  // node. The request is not copied. Unless `shard` is kNoShard, a node of another shard refuses with kConfig.
   void Try(const Address& to, ShardId shard, Method method,
            std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done);
 
-  // Returns a later generation of this shard, if another node has named one since the last call,
-  // and otherwise 0.
+  // Returns the generation id of a later recovery of this shard, if another node has named one since the last call.
+  // Otherwise returns 0.
   uint64_t TakeSuccessor() { return successor_->exchange(0); }
   // Returns the last node of another shard that called while this node's directory listed no other shard.
   std::optional<Address> LastCaller() const KIWI_EXCLUDES(mu_);
@@ -162,7 +161,7 @@ class Bus final : private raft::Callee {
 
   raft::Calls& calls_;
   const Self& self_;
-  // Shared with calls, which may end after the bus is destroyed.
+  // The value for TakeSuccessor. Shared with running calls, which may end after the bus is destroyed.
   const std::shared_ptr<std::atomic<uint64_t>> successor_ =
       std::make_shared<std::atomic<uint64_t>>(0);
   mutable Mutex mu_;
@@ -173,14 +172,14 @@ class Bus final : private raft::Callee {
   std::function<void(ShardId)> watch_;
 };
 
-// Refuses all requests on a node without cluster-enabled. It reports the callers, because a disk from before the
-// cluster had shards learns only from their calls that it belongs to a shard.
+// Takes the place of Bus on a node without cluster-enabled, and refuses all requests. It reports the callers, because a
+// node whose disk predates the shards learns only from their calls that it belongs to a shard.
 class RefusingBus final : private raft::Callee {
  public:
   // Receives the group of each caller from another shard, on the transport's thread.
   using Watch = std::function<void(const Group&)>;
 
-  // The lifetime rules are those of Bus.
+  // Create it before the transport starts, and destroy it after that has stopped. `calls` must outlive it.
   RefusingBus(raft::Calls* calls, Watch watch);
 
  private:
@@ -192,7 +191,7 @@ class RefusingBus final : private raft::Callee {
 // Tracks the leader of each shard in memory, and sends requests there. Thread-safe.
 class Router {
  public:
-  // A term that has not been confirmed for this long yields to a lower one, because a shard that
+  // A leader that has not been confirmed for this long may be replaced by one with a lower term, because a shard that
   // was restored from a backup may have lower terms than before.
   static constexpr int64_t kTermTrustedMs = 3000;
 
@@ -203,16 +202,16 @@ class Router {
   void NoteLeader(ShardId shard, uint64_t node, uint64_t term);
   // Returns the shard's last known leader, or else any of its nodes. Returns nullopt for an unknown shard.
   std::optional<NodeInfo> LeaderOf(ShardId shard) const;
-  // Returns LeaderOf the shard that owns the slot.
+  // Returns the result of LeaderOf for the shard that owns the slot.
   std::optional<NodeInfo> OwnerOf(uint16_t slot) const;
 
-  // Like Bus::Call, for a handler of Bus::HandleOnLeader. The shard may be this node's own. Follows
-  // the hints of nodes that do not lead. Fails with kNotLeader if none leads, and with kNotFound
-  // for an unknown shard.
+  // Sends a request to the leader of `shard`, which may be this node's own, and calls `done` as Bus::Call does. Follows
+  // redirects from nodes that do not lead. Fails with kNotLeader if none leads, and with kNotFound for an unknown
+  // shard.
   //
-  // Another node is tried only if the request has certainly not been handled. After any other
-  // kNetwork, the next call starts with another node. Requests keep their order only while their
-  // first node is the leader.
+  // Another node is tried only if the request has certainly not been handled. If it may have been, the call fails with
+  // kNetwork, and the next call starts with another node. Requests keep their order only while the node that is tried
+  // first is the leader.
   void CallLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms,
                   Bus::Reply done);
 

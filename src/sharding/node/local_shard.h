@@ -45,7 +45,7 @@ class Waiter {
                                  int64_t timeout_ms);
   Status Log(const std::vector<std::string>& args, const Actor& actor = {});
 
-  // The two halves of CallLeader, for callers with several requests in flight.
+  // SendToLeader and Await split CallLeader in two, for callers with several requests in flight.
   Pending SendToLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms);
   Result<std::string> Await(Pending& pending);
 
@@ -58,7 +58,7 @@ class Waiter {
   bool Poll(int64_t timeout_ms, int64_t pause_ms_max, FunctionRef<bool()> done);
 
  private:
-  // Calls `begin` with the callback that completes the result.
+  // Calls `begin` with a callback, and returns a future for the value that is passed to this callback.
   Pending Begin(FunctionRef<void(Bus::Reply)> begin);
   // Calls `step`, which waits for a moment, until it returns true. Returns false if the wait is interrupted.
   bool Repeat(FunctionRef<bool()> step);
@@ -80,8 +80,8 @@ Result<T> DecodeMessage(const Result<std::string>& bytes) {
   return *std::move(value);
 }
 
-// All of these outlive the services. The bus and the Raft node stop after the services, and may call back
-// until then.
+// The parts of this node that the shard's services use. All of them outlive the services. The bus and the Raft node
+// stop after the services, and may call back until then.
 struct LocalShard {
   raft::Node* node = nullptr;
   keyspace::Keyspace* keyspace = nullptr;
@@ -94,11 +94,11 @@ struct LocalShard {
   identity::Nodes* nodes = nullptr;
   const std::atomic<bool>* serving = nullptr;
 
-  // False until the shard has checked in, because it may be an older copy. Until then it acts only as a witness.
+  // Returns false until another shard has confirmed that this one is not an older copy (shard/core/check_in.h).
   bool serves() const { return *serving; }
   Status CheckServes() const;  // Returns kBusy unless serves().
-  // Returns the shared state, with version 0 while a new cluster lacks its configured users. Waits
-  // for a stripe.
+  // Returns the users, functions and settings. The version is 0 while a new cluster lacks its configured users or
+  // settings. Waits for a stripe.
   SharedCopy ReadShared() const;
   int64_t NowMs() const { return clock->MonotonicNs() / 1'000'000; }  // monotonic
 
@@ -113,8 +113,8 @@ struct LocalShard {
   Status LogDurably(const DirectoryChange& change, const Actor& actor = {}) const;
 };
 
-// Returns the bytes of each slot, including the hidden ones. The caller must hold no stripe; the
-// call waits for each.
+// Returns the bytes of each slot, even of those that this shard does not own. Locks each stripe in turn, so the caller
+// must hold none.
 std::vector<uint64_t> MeasureSlots(keyspace::Keyspace& keyspace);
 
 // Estimates from a sample which fraction of the served bytes maxmemory-policy may evict. Returns 0

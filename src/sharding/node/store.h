@@ -19,8 +19,8 @@
 
 namespace kiwi::shard {
 
-// The user for whom a change is logged, with the digest of its record on the client's node. The server's own changes
-// have no user.
+// The ACL user in whose name a change is logged, with the digest of that user's record on the client's node. `user` is
+// empty for the server's own changes.
 struct Actor {
   std::string user;
   uint64_t digest = 0;
@@ -48,9 +48,9 @@ class Store final : public keyspace::RecordListener {
   // - ok, if this node has applied the command and the reply is no error;
   // - kBusy or kInvalidArgument, if the command has replied with TRYAGAIN or ERR;
   // - kUnavailable, if the proposal has failed. It may take effect all the same.
-  // A command that adds `growth` bytes of keys yields to the writes of clients.
+  // If the command adds `growth` bytes of keys, it gets a lower priority, and yields to the writes of clients.
   void Propose(std::vector<std::string> args, Done done, uint64_t growth = 0);
-  // Works like Propose, but `done` gets kBusy if the user has changed by the time the command is applied.
+  // Works like Propose, but `done` gets kBusy if the actor's ACL record has changed by the time the command is applied.
   void ProposeFor(const Actor& actor, const std::vector<std::string>& args, Done done);
   // Proposes a command for the client that this thread serves, so that the log checks its user's
   // rights, and waits for the result of Propose. The caller must hold no stripe, and must not be a

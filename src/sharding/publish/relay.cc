@@ -138,7 +138,7 @@ void PublishSender::Send(const ShardInfo& shard, Target& target) {
   CountDropped(target.outbox.Expire(now_ms), shard.id);
   if (target.outbox.empty() || now_ms < target.retry_ms) return;
 
-  // Senders begin with different nodes, which spreads the work of passing batches on.
+  // Each sender starts with a different node of the shard, to spread the work of forwarding batches to its members.
   auto node = std::ranges::find(shard.nodes, target.node, &NodeInfo::id);
   if (node == shard.nodes.end()) {
     node = shard.nodes.begin() + static_cast<ptrdiff_t>((head_.node - 1) % shard.nodes.size());
@@ -203,7 +203,7 @@ Result<std::string> PublishReceiver::OnBatch(std::string_view request) {
     auto& [channel, text] = messages.emplace_back();
     if (!GetLengthPrefixed(&in, &channel) || !GetLengthPrefixed(&in, &text)) return malformed();
   }
-  // A repeated batch is passed on as well, because its first receiver may not have reached all members.
+  // Forward a resent batch to the other members too, because its first receiver may not have reached all of them.
   if (!head.passed_on) PassOn(head, request, messages.size());
   if (IsNew(head)) {
     for (const auto& [channel, text] : messages) pubsub_.DeliverRelayed(channel, text);

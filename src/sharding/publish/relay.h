@@ -27,19 +27,18 @@
 namespace kiwi::shard {
 
 struct PublishHead {
-  // These three identify the publishing process. `run` is random.
+  // `shard`, `node` and `run` identify the publishing process. `run` is random for each start.
   ShardId shard = kNoShard;
   uint64_t node = 0;
   uint64_t run = 0;
-  // Increases with each batch of the run. A repeated batch keeps its number.
+  // Increases with each batch of the process. A resent batch keeps its number.
   uint64_t number = 0;
-  bool passed_on = false;  // A member of the receiver's own shard has sent the batch.
+  bool passed_on = false;  // Forwarded within the receiver's shard, so it is not forwarded again.
 
   static auto Fields(auto& h) { return std::tie(h.shard, h.node, h.run, h.number, h.passed_on); }
 };
 
-// A batch takes no further message once it has this size. The transport's thread delivers it
-// without a break.
+// A batch takes no further message once it has this size, because delivering it blocks the transport's thread.
 inline constexpr size_t kPublishBatchBytes = 64 << 10;
 
 // Returns how long a node may take to confirm a batch of this size.
@@ -71,7 +70,7 @@ class Outbox {
   // Returns the unconfirmed batch. If there is none, builds one from the oldest messages, and
   // increments `head->number` for it. The outbox must not be empty.
   std::shared_ptr<const std::string> Batch(PublishHead* head);
-  // Forgets the batch and its messages, and returns their number.
+  // Drops the current batch and its messages, and returns the number of messages.
   uint64_t PopBatch();
 
  private:
@@ -104,7 +103,7 @@ class PublishSender {
   void Pass(std::string_view channel, std::string_view message);
   void NoteState();
 
-  // These run on the sender's thread.
+  // These methods run on the sender's thread.
   void Tick();
   void Send(const ShardInfo& shard, Target& target);
   void OnAnswer(ShardId id, bool confirmed);
@@ -134,7 +133,7 @@ class PublishReceiver {
 
  private:
   Result<std::string> OnBatch(std::string_view request);
-  // Records the batch. Returns false if this one or a later one has already arrived.
+  // Records the batch's number. Returns false if this batch or a later one of the same sender has already arrived.
   bool IsNew(const PublishHead& head);
   void PassOn(PublishHead head, std::string_view messages, uint64_t count);
 

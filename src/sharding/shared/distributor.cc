@@ -25,7 +25,7 @@ namespace {
 // - Method::kSharedCopy takes a SharedCopy, and replies with the shard's resulting version. A copy
 //   of version 0 only asks for that.
 struct SharedChangeReply {
-  std::string reply;     // empty if the user has changed
+  std::string reply;     // Empty if the change was skipped because its user has changed.
   uint64_t version = 0;  // the first shard's version afterwards
 
   static auto Fields(auto& r) { return std::tie(r.reply, r.version); }
@@ -33,7 +33,7 @@ struct SharedChangeReply {
 
 // --- ChangeForwarder ---
 
-// Long enough for an election.
+// Limit for each wait for other shards or for this node's copy. It is long enough for an election.
 constexpr int64_t kWaitMs = 4000;
 constexpr int64_t kQuestionTimeoutMs = 1000;
 constexpr int64_t kQuestionPauseMsMax = 50;
@@ -128,7 +128,8 @@ constexpr int64_t kRetryPauseNs = 100'000'000;
 // A shard that is up to date is asked again, because it may lose the end of its log or be restored.
 constexpr int64_t kRecheckPauseNs = 2'000'000'000;
 
-// The state must fit into one request. Small changes are exempt, so that users can still be deleted or restricted.
+// Limits the shared state, which must fit into one request. Changes of up to kSmallChangeBytes are exempt, so that
+// users can still be deleted or restricted.
 constexpr size_t kStateBytesMax = 32 << 20;
 constexpr size_t kSmallChangeBytes = 1024;
 
@@ -179,7 +180,8 @@ void Distributor::OnChange(const std::string& request, const Bus::Reply& reply) 
   local_.node->WakeLog();
 }
 
-// A shard that has not checked in accepts no copy: the higher version would hide that its disks are an older copy.
+// Logs a newer copy of the shared state, and replies with this shard's version. A shard that has not checked in refuses
+// the copy: the higher version would hide that its disks are outdated.
 void Distributor::OnCopy(const std::string& request, const Bus::Reply& reply) {
   const Result<SharedCopy> copy = DecodeMessage<SharedCopy>(request);
   const auto done = [this, reply](const Status& status) {
@@ -218,7 +220,7 @@ void Distributor::Tick() {
   }
 }
 
-// Returns false if the state must not be sent yet.
+// Brings snapshot_ up to date. Returns false if the shared state is incomplete or not yet durable.
 bool Distributor::RenewSnapshot() {
   if (snapshot_.version == local_.store->users_version()) return true;
   const SharedCopy copy = local_.ReadShared();

@@ -15,8 +15,8 @@
 
 namespace kiwi::shard {
 
-// Passes the changes of this node's clients to the first shard, and waits until all shards have
-// them. Thread-safe; runs on its callers' threads.
+// Sends the changes that this node's clients make to users, functions or settings to shard 1, and waits until all
+// shards have them. Thread-safe; runs on its callers' threads.
 class ChangeForwarder final : public commands::SharedView {
  public:
   explicit ChangeForwarder(const LocalShard& local) : local_(local) {}
@@ -46,14 +46,14 @@ class Distributor {
 
  private:
   struct Peer {
-    std::optional<uint64_t> version;  // The answer to the last call, unless that failed.
-    uint64_t confirmed = 0;           // The last answer.
+    std::optional<uint64_t> version;  // The shard's version; nullopt if the last call failed.
+    uint64_t confirmed = 0;           // The version in the last successful call.
     int64_t next_call_ns = 0;         // A shard that lacks a version may be called earlier.
     bool calling = false;
     bool failing = false;  // A warning was logged.
   };
 
-  // The state of the first shard, as it is sent to the others.
+  // The users, functions and settings of shard 1, encoded as the request that is sent to the other shards.
   struct Snapshot {
     uint64_t version = 0;
     std::string request;
