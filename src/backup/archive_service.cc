@@ -21,7 +21,7 @@ namespace {
 constexpr datadir::SmallFileFormat kBackupMarkFormat = {.name = "backup mark", .magic = "KIWI-BAK"};
 constexpr char kBackupMarkName[] = "/backup-mark";
 constexpr uint64_t kFrameBytes = 4 << 20;  // A single entry may be larger.
-// The stored position may lag, because that only retains more entries after a restart.
+// The archiver's position is saved only this often. An outdated one merely retains more entries after a restart.
 constexpr int64_t kStoreIntervalNs = 10'000'000'000;
 
 struct BackupMark {
@@ -39,8 +39,9 @@ Result<uint64_t> ReadFingerprint(const raft::DurableLog& log, raft::LogIndex ind
   return entries.status();
 }
 
-// With raft.fsync everysec or no, a power cut can take committed entries back, and the archive would then contradict
-// the log. Members sync within a second of being asked. After a timeout, the archiver's next poll tries again.
+// Waits until a majority has synced entry `index`, and returns false after two seconds. With raft.fsync everysec or no,
+// a power cut can undo committed entries, so archiving them earlier could make the archive contradict the log. Members
+// sync within a second of being asked.
 bool AwaitMajoritySynced(raft::Node& node, raft::LogIndex index) {
   constexpr std::chrono::milliseconds kPauseMax(50);
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::seconds(2);
@@ -59,7 +60,7 @@ ArchiveService::ArchiveService(request::Engine* engine, Clock* clock)
   if (engine_.log_on_disk()) Load();
 }
 
-// A file that is damaged, or is left from another generation, counts as missing.
+// Ignores a `backup-mark` file that is damaged, or was written before a recovery changed Membership::generation.
 void ArchiveService::Load() {
   const auto read = kBackupMarkFormat.Read<BackupMark>(engine_.dir() + kBackupMarkName);
   const std::optional<BackupMark> mark = read.ok() ? *read : std::nullopt;
@@ -145,7 +146,7 @@ Result<std::string> ArchiveService::ReadFrame(uint64_t generation, raft::LogInde
 Status ArchiveService::Mark(uint64_t generation, raft::LogIndex index) {
   KIWI_RETURN_IF_ERROR(CheckGeneration(generation));
   MutexLock lock(mu_);
-  SetArchived(std::max(index, node_.persister().archived()));  // A fetch may have overtaken it.
+  SetArchived(std::max(index, node_.persister().archived()));  // A Fetch may be further ahead.
   return {};
 }
 

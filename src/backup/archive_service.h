@@ -1,5 +1,6 @@
 // Serves committed entries to `kiwi-ctl archive`, and remembers the archiver's position and the time of this node's
-// last backup. The file `backup-mark` keeps both across restarts, so that a dead archiver stays visible.
+// last backup. The file `backup-mark` keeps both across restarts, so that the metrics still reveal an archiver that has
+// died.
 #pragma once
 
 #include <atomic>
@@ -34,7 +35,7 @@ class ArchiveService {
   Status Mark(uint64_t generation, raft::LogIndex index) KIWI_EXCLUDES(mu_);
   Status Forget() KIWI_EXCLUDES(mu_);
 
-  // Call this when a backup is complete.
+  // Records the current time as last_backup_unix_s(). Call it when a backup is complete.
   void NoteBackup() KIWI_EXCLUDES(mu_);
 
   // Returns 0 if this node has served no backup.
@@ -45,10 +46,11 @@ class ArchiveService {
  private:
   void Load();
   Status CheckGeneration(uint64_t generation) const;
-  // Returns the frame after `index`, or kCompacted. The frame is empty until a majority has synced its entries.
+  // Encodes the entries after `index`, up to `last` at most, or returns kCompacted. Returns an empty string if those
+  // entries are not yet committed and synced on a majority.
   Result<std::string> ReadFrame(uint64_t generation, raft::LogIndex index, raft::LogIndex last);
   void SetArchived(raft::LogIndex index) KIWI_REQUIRES(mu_);
-  // Writes the file, and logs a failure.
+  // Writes the file `backup-mark`, and logs a failure.
   Status Store() KIWI_REQUIRES(mu_);
 
   request::Engine& engine_;

@@ -49,7 +49,7 @@ Result<std::string> EncodeFrame(uint64_t generation, raft::Term previous_term,
                                             .last_index = entries.back().index,
                                             .last_term = entries.back().term,
                                             .last_fingerprint = Fingerprint(entries.back())});
-  std::string body = head;  // The encrypted copy of the head authenticates the readable one.
+  std::string body = head;  // An encrypted copy, to detect changes of the plain head.
   for (const raft::Entry& entry : entries) {
     PutVarint(&body, entry.term);
     PutFixed(&body, entry.type);

@@ -1,5 +1,5 @@
-// A frame holds consecutive committed entries (docs/formats.md). The node that serves it encrypts it with its current
-// key. Its head stays readable, so the archiver checks continuity without a key.
+// An archive frame holds consecutive committed entries (docs/formats.md). The serving node encrypts the entries with
+// its current key, but not the FrameHead, so the archiver needs no key to check that frames are consecutive.
 #pragma once
 
 #include <cstdint>
@@ -27,7 +27,7 @@ struct FrameHead {
   uint64_t generation = 0;
   raft::LogIndex previous_index = 0;  // The frame begins after this entry.
   raft::Term previous_term = 0;
-  uint64_t previous_fingerprint = kUnknownFingerprint;  // The node may have compacted that entry.
+  uint64_t previous_fingerprint = kUnknownFingerprint;  // Unknown if that entry is compacted.
   raft::LogIndex last_index = 0;
   raft::Term last_term = 0;
   uint64_t last_fingerprint = kUnknownFingerprint;

@@ -72,7 +72,8 @@ Status KeyRotation::SwitchKeys() {
 }
 
 Status KeyRotation::RewriteData() {
-  // A snapshot that began before the switch has the old key, and would replace the new checkpoint.
+  // A snapshot whose transfer began before SwitchKeys is stored under the old key, and would replace the new
+  // checkpoint.
   if (engine_.snapshots().staging())
     return {StatusCode::kBusy, "this node is receiving a snapshot"};
   Status status = engine_.node().applier().WaitCheckpoint();
@@ -81,7 +82,7 @@ Status KeyRotation::RewriteData() {
                                LastDroppableIndex(engine_));
   }
   if (status.ok()) status = engine_.ResealUsers();
-  // A snapshot has replaced the checkpoint, or the log has not yet written all that is applied.
+  // A retry can succeed: a snapshot has replaced the checkpoint, or some applied entries are not yet in the stored log.
   if (status.code() == StatusCode::kAborted || status.code() == StatusCode::kInvalidArgument)
     return {StatusCode::kBusy, std::string(status.message())};
   return status;
@@ -111,7 +112,7 @@ void KeyWatch::Check() {
   const std::vector<storage::KeyId> needed = engine_.needed_keys();
   const auto keys = storage::Keyring::Peek(engine_.keys().source(), &thread_.stop_flag());
   if (thread_.stopping()) return;
-  if (needed != engine_.needed_keys()) return;  // A rotation has overtaken this check.
+  if (needed != engine_.needed_keys()) return;  // A rotation ran meanwhile.
   const Status status = keys.ok() ? (*keys)->CheckHas(needed) : keys.status();
   {
     MutexLock lock(mu_);

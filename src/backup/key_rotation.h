@@ -19,17 +19,17 @@ struct KeyReport {
 
 // Moves all of a node's data to the first key of its key source. The class is thread-safe.
 //
-// The data label lists every key that the data may need, and a start demands all of them. A rotation adds the new key
-// to that list before it uses the key, and removes the old keys after their last data are gone. So it may be
-// interrupted anywhere, and is then simply repeated.
+// datadir::DataLabel lists every key that the data may need, and the node starts only if it has all of them. A rotation
+// adds the new key to that list before using it, and removes the old keys only when no data need them. So a rotation
+// may be interrupted anywhere, and is then simply repeated.
 class KeyRotation {
  public:
   // `engine` must outlive every call.
   explicit KeyRotation(request::Engine* engine) : engine_(*engine) {}
 
-  // Reads the keys again, and rewrites the data unless they need only the first key. It blocks as long as a
-  // checkpoint takes. A needed key that the source has lost stays in memory. Returns kConfig, and changes nothing, if
-  // the source fails. Returns kBusy if the caller should try again.
+  // Reloads the key source, and rewrites the data unless they need only its first key. Blocks as long as a checkpoint
+  // takes. A needed key that the source has lost stays in memory. Returns kConfig, and changes nothing, if the source
+  // fails. Returns kBusy if the caller should try again.
   Result<KeyReport> Run();
 
  private:
@@ -41,8 +41,8 @@ class KeyRotation {
   std::atomic<bool> running_{false};
 };
 
-// Checks periodically that the key source still has the keys that a restart needs, so that an operator can rotate while
-// the node holds the lost keys in memory. It has a thread of its own, because a key command may hang.
+// Checks periodically that the key source still has the keys that a restart needs. If one is lost, the operator can
+// still rotate away from it while the node runs. The check has a thread of its own, because a key command may hang.
 //
 // One thread calls Start and Stop. Any thread may call fault().
 class KeyWatch {
@@ -53,7 +53,7 @@ class KeyWatch {
   // Does nothing on a node without a key source.
   Status Start();
   void Stop() { thread_.Stop(); }
-  // Returns the error with which a start would fail, or an empty string.
+  // Returns the key error with which a restart of this node would fail, or an empty string.
   std::string fault() const KIWI_EXCLUDES(mu_);
 
  private:

@@ -1,4 +1,4 @@
-// Turns a backup, or an archive up to a target, into data from which a clone or a recovered cluster begins.
+// Loads a backup, or replays an archive up to a Target, to get the initial data of a cloned or recovered cluster.
 #pragma once
 
 #include <cstdint>
@@ -18,10 +18,10 @@ namespace kiwi::backup {
 struct RestoreSource {
   std::string path;       // A backup or an archive.
   Target until = {};      // Only for an archive.
-  bool keep_ttl = false;  // The time since the restored point does not count against times to live.
+  bool keep_ttl = false;  // Keys keep the TTL that they had at the restored point.
 };
 
-// Holds restored data in memory. One thread uses it, and takes no stripe locks.
+// Holds restored data in memory. Only one thread may use it, so callers need not lock the keyspace..
 class Image {
  public:
   // Reads and verifies the whole source. It fails if a file is damaged, a key is missing, or the data need more than
@@ -30,18 +30,18 @@ class Image {
                             Clock* clock);
 
   keyspace::Keyspace& keyspace() const { return *keyspace_; }
-  // The membership is that of the cluster from which the data come.
+  // Returns the Raft metadata at the restored point. Its membership is that of the source cluster.
   const datadir::CheckpointHost& host() const { return host_; }
   // Returns an identifier of the restored data. Two images with the same name hold the same data.
   const std::string& name() const { return name_; }
   // Returns the time at which the source had these data.
   int64_t unix_ms() const { return unix_ms_; }
-  // Returns a database whose clock is set to the restored point.
+  // Returns database `index`, with its clock set to the time of the restored point.
   keyspace::Db db(int index) const;
 
   // Deletes all keys of the slots for which `drops` returns true.
   void DropSlots(FunctionRef<bool(uint16_t slot)> drops);
-  // Removes the shard's state, but no keys.
+  // Removes the "shard:" records, which hold the sharding metadata. Deletes no keys.
   void ForgetShard();
   // Converts a shard's data into an unsharded cluster with the keys that the shard owned.
   void MakeClone();

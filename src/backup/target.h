@@ -1,5 +1,5 @@
-// Parses the point at which a restore stops. The point itself is left out, so that an operator can give the position
-// or the time that `kiwi-ctl log` shows for a bad command.
+// Parses the point at which a restore stops. The write at that point is not restored, so that an operator can give the
+// position or the time that `kiwi-ctl log` shows for a bad command.
 #pragma once
 
 #include <cstdint>

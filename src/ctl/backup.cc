@@ -47,7 +47,8 @@ Status Incomplete(const Status& why) {
 // Callback that gets the result of VerifyBackup and the node's shard number (0 if none). An error rejects the file.
 using BackupCheck = std::function<Status(const std::optional<CheckpointReport>&, int64_t shard)>;
 
-// Stores `reply`, which is the first piece, and all later ones. `client` may be null if the reply is an error.
+// Writes the backup to `file`, verifies it and commits the file. `reply` holds the first piece, and the others are
+// fetched from `client`, which may be null if `reply` is an error.
 Result<BackupSummary> StoreBackup(Result<Value> reply, Client* client, storage::NewFile& file,
                                   const BackupKeys& keys, const BackupCheck& check) {
   uint64_t bytes = 0;
@@ -70,7 +71,7 @@ Result<BackupSummary> StoreBackup(Result<Value> reply, Client* client, storage::
                        .bytes = bytes};
 }
 
-// Fetches from the first node that answers. Calls `on_begun` once that node has written its checkpoint.
+// Fetches a backup from the first node that answers. Calls `on_begun` once that node has written its checkpoint.
 Result<BackupSummary> FetchFromAny(ClusterClient* cluster, const std::string& path, bool stale,
                                    const BackupKeys& keys, const BackupCheck& check,
                                    const std::function<Status()>& on_begun = nullptr) {

@@ -75,7 +75,7 @@ bool AddExtensions(X509* certificate, X509* issuer, Extensions extensions) {
   return added;
 }
 
-// Without an authority, the certificate is signed with its own key.
+// Creates a key and a certificate signed by `authority`, or a self-signed one if `authority` is null.
 Result<Issued> Issue(const char* name, long serial, const Issued* authority,
                      Extensions extensions) {
   Issued issued{.key = {EVP_PKEY_Q_keygen(nullptr, nullptr, "EC", "P-256"), EVP_PKEY_free},
@@ -290,8 +290,8 @@ size_t ReapEnded(const LocalClusterOptions& options, std::vector<Node>* nodes) {
   return ended;
 }
 
-// Returns the node's requirepass, wherever that comes from. A node with invalid options reports them
-// itself.
+// Returns the node's requirepass, from whichever source sets it. Returns an empty string if the node's options are
+// invalid; the node reports that error itself.
 std::string PasswordOf(const Node& node) {
   const auto line = config::ParseCommandLine(std::span(node.command).subspan(1));
   if (!line.ok()) return {};
@@ -412,7 +412,7 @@ Status JoinShardsOnce(const LocalClusterOptions& options, Clock* clock) {
   create.insert(create.begin(), {"RAFT.CLUSTER", "INIT"});
   ClusterClientOptions founder = ClientOptions(options, 0);
   founder.nodes.resize(1);
-  // The node restarts as a member, so the reply may get lost.
+  // RAFT.CLUSTER INIT restarts the node, so a broken connection is not an error.
   const Result<Value> created = ClusterClient(founder, clock).SendToAny(create);
   if (created.ok() && created->error) return {StatusCode::kInvalidArgument, created->text};
   KIWI_RETURN_IF_ERROR(ClusterClient(founder, clock).Status(/*any=*/false).status());
@@ -487,7 +487,8 @@ Status CheckLayout(const LocalClusterOptions& options) {
                       options.dir, stored->shards, stored->nodes)};
 }
 
-// Adds what the nodes of shards need to the options. Extra nodes get a directory of their own.
+// Adds the server arguments for a sharded cluster, including the shared raft secret. Extra nodes get a directory of
+// their own.
 Status SetUpShards(LocalClusterOptions* options) {
   KIWI_ASSIGN_OR_RETURN(const std::string secret,
                         ProvideLocalSecret(options->dir, /*create=*/!options->extra));

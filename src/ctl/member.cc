@@ -9,7 +9,7 @@ namespace {
 
 using IdentityKind = ServerIdentity::Kind;
 
-// Node ids are unique only within a shard.
+// The identity includes the shard and the cluster, because node ids are unique only within a shard.
 ServerIdentity KiwiIdentityOf(const client::Value& node_id, const client::Value& raft_status) {
   return {IdentityKind::kKiwiNode, node_id.text + " of shard " + raft_status["shard"].text +
                                        " of cluster " + raft_status["cluster_id"].text};

@@ -28,8 +28,8 @@ void Report(const Json& fields);
 Json Listed(const char* name, Json item);
 // Prints `text`, which includes its line ends, or with --json reports `fields` instead.
 void Print(const std::string& text, const Json& fields);
-// Prints a line, or with --json a line with `fields`, for a command whose output is a stream. Returns false if the
-// write fails.
+// Prints `line` at once, or with --json prints `fields` as a JSON line. For commands that stream their output. Returns
+// false if the write fails.
 bool PrintEvent(const std::string& line, const Json& fields);
 // Prints "warning: text", or with --json adds the text to "warnings".
 void PrintWarning(const std::string& text);
@@ -64,7 +64,8 @@ std::string DescribeSize(int64_t bytes);
 // Joins the words, and quotes them for a shell.
 std::string ShellCommand(const std::vector<std::string>& command);
 
-// These treat a RESP2 list of names and values as a map. The values are strings, integers or lists of such maps.
+// DescribeMap and JsonOfMap format a flat RESP2 list of names and values as a table or a JSON object. The values are
+// strings, integers or lists of such maps.
 std::string DescribeMap(const client::Value& map);
 Json JsonOfMap(const client::Value& map);
 // Returns one line. Invalid UTF-8 becomes U+FFFD.

@@ -35,7 +35,8 @@ std::string Megabytes(const Value& bytes) {
   return std::to_string((bytes.number() + 500'000) / 1'000'000) + " MB";
 }
 
-// The estimate is the compressed size on disk, so the transfer may exceed it.
+// Describes the progress of a snapshot transfer. bytes_estimated is the compressed size on disk, so bytes_done may
+// exceed it.
 std::string DescribeSnapshot(const Value& snapshot) {
   const bool sending = snapshot["direction"].text == "sending";
   const bool exceeded = snapshot["bytes_done"].number() > snapshot["bytes_estimated"].number();
@@ -70,7 +71,8 @@ std::string NodeFault(const Value& status) {
   return error.empty() ? "" : node + " has a storage error: " + error;
 }
 
-// The leader does not know the warnings and faults of other members. This asks them, and adds the answers to their rows.
+// Asks each member for its warnings and faults, which the leader does not know, and adds them to the member's entry in
+// `status`.
 void AskMembers(const ClusterClientOptions& options, Value* status) {
   struct Answer {
     std::string warnings;
@@ -177,7 +179,7 @@ std::string DescribeCluster(const Value& status) {
 
 namespace {
 
-// Long enough for ClusterClient::Status to settle for a follower.
+// Exceeds the 3 s after which ClusterClient::Status gives up on the leader and returns a follower's status.
 constexpr int64_t kShardAnswerMs = 6000;
 
 // Returns the entry of RAFT.STATUS for a node, or an empty value.
@@ -450,7 +452,7 @@ int ShowStatus(const ClusterClientOptions& options, bool local, Clock* clock) {
     return ExitCode(
         status.status().WithContext("the cluster is down, or cannot be reached from here"));
   }
-  // The leader knows the topology best, and a node that is still loading knows nothing.
+  // Ask the leader for the topology first, because another node's view may be stale, or empty while it is loading.
   std::vector<Address> nodes = options.nodes;
   const Result<Address> leader = ParseAddress((*status)["leader_address"].text);
   if (leader.ok() && (*status)["role"].text == "leader") nodes.insert(nodes.begin(), *leader);
@@ -510,7 +512,7 @@ Result<std::vector<NodeTrace>> CollectTraces(const ClusterClientOptions& options
                         : trace.status();
       continue;
     }
-    // A node may have two addresses.
+    // Add each node only once, even if it is reached at two addresses.
     if (const Value& own = (*status)["node_id"]; is_missing(own))
       nodes.push_back({own.text + suffix, node, trace->items});
     members = (*status)["members"];
@@ -541,7 +543,7 @@ Result<std::vector<NodeTrace>> CollectTracesOfShards(const ClusterClientOptions&
   return nodes;
 }
 
-// Each line shows when it was written, and how long after the line before it.
+// Formats one node's branch of the trace tree. Each line shows its time, and the delay since the line before it.
 std::string DrawBranch(const NodeTrace& node, bool last) {
   std::string text =
       fmt::format("{} node {}, {}\n", last ? "└─" : "├─", node.name, node.address.ToString());

@@ -70,7 +70,7 @@ class Pipeline final : public Queryable {
 
   // Queues a request, whose database must have been checked. The caller pumps while the pipeline is full.
   void Push(Request request);
-  // Returns true if enough is queued for a call of Pump. Small commands are written together.
+  // Returns true once enough requests are queued to be worth a call of Pump, so that small commands share a write.
   bool has_batch() const { return requests_.size() % 256 == 0 || bytes_ >= kBatchBytesMin; }
   // Returns the events that Pump waits for. The descriptor is negative if Pump has to connect first.
   pollfd Interest() const;
@@ -78,7 +78,8 @@ class Pipeline final : public Queryable {
   Status Pump(int64_t wait_ms, int other_fd = -1);
   // Waits for all replies.
   Status Flush();
-  // Flushes first. On a shard, a MOVED reply runs `reroute` and returns kBusy.
+  // Waits for all queued requests, then sends `commands` and returns their replies. On a shard, a MOVED reply runs
+  // `reroute` and returns kBusy.
   Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
   // Waits briefly for requests in flight, and drops the others. Keeps the connection if possible, because
   // the password may have changed.
@@ -122,7 +123,7 @@ class Pipeline final : public Queryable {
   size_t written_bytes_ = 0;      // Sent part of requests_[written_].
   size_t bytes_ = 0;              // Total size of requests_.
   uint64_t db_ = 0;               // The selected database after all of requests_.
-  std::vector<Request> retries_;  // Failed without effect. Nothing else is sent meanwhile.
+  std::vector<Request> retries_;  // Requests to resend. No new request is sent before them.
   std::set<int> retry_slots_;
   std::string retry_error_;
   int64_t failing_since_ns_ = 0;  // 0 if the last request succeeded.
@@ -153,12 +154,13 @@ class ShardedPipeline final : public Queryable {
   Status Flush();
   void Abandon();
   Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
-  // Visits all shards again if slots have migrated meanwhile, because their keys may have been missed.
+  // Calls `visit` for each shard. Repeats all visits if slots have migrated meanwhile, because their keys may have been
+  // missed.
   Status ForEachPart(const PartVisitor& visit) override;
 
   bool full() const;
   bool idle() const;
-  // Meaningless with shards, whose replies overtake each other.
+  // Returns Pipeline::position(). Meaningless with shards, whose replies overtake each other.
   uint64_t position() const { return first().position(); }
 
  private:

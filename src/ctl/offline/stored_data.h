@@ -67,7 +67,7 @@ class StoppedNode {
   static Result<std::unique_ptr<StoppedNode>> Open(const OfflineSource& source);
 
   const datadir::DataLabel& label() const { return label_; }
-  // Returns the owner that the node's encrypted checkpoints must have.
+  // Returns the storage::FileOwner that is needed to open the node's encrypted checkpoints.
   uint64_t owner() const { return label_.incarnation; }
   // Prints a warning if the node may lack writes that it has acknowledged, although its files are intact.
   Status WarnOfLostWrites() const;
@@ -115,7 +115,7 @@ Result<StoredCheckpoint> OpenCheckpoint(const std::string& path,
 
 struct CheckpointReport {
   raft::SnapshotMeta meta;
-  uint64_t keys = 0;  // Includes unloadable keys, but not those of hidden slots.
+  uint64_t keys = 0;  // Includes unloadable keys, but not those in slots that the shard hides.
   std::vector<keyspace::UnloadableKey> unloadable;
   std::string salvage_record;
   shard::ShardState shard;

@@ -18,7 +18,7 @@ Status CreateCluster(const RaftAccessOptions& options, const std::string& record
                      bool record_only);
 
 // Asks for consent, sends RAFT.NODE REPLACE with `args`, and waits until the member has the data. Unless the cluster
-// has enough voters without it, the member must also vote.
+// has enough voters without it, also waits until the member is a voter.
 Status ReplaceMember(const ClusterClientOptions& options, const std::vector<std::string>& args,
                      bool yes);
 

@@ -1,5 +1,7 @@
-// A recovery has four phases: survey the nodes, plan each shard, get the operator's consent, and carry out the plans.
-// The last phase rehearses all that can fail while the old generation serves, and only then bars (fences) its disks.
+// A recovery ends one generation of a shard, that is, one Raft group with its log, and founds the next
+// (identity/recovery.h). It has four phases: survey the nodes, plan each shard, get the operator's consent, and carry
+// out the plans. The last phase first tries every step that can fail while the old generation still serves. Only then
+// does it bar the old disks, which stops them from acknowledging writes.
 //
 // A shard that starts from backups or archives gets one file, which Sources builds slot by slot, because slots may have
 // moved between shards since the backup. A cluster without shards counts as one shard that owns all slots.
@@ -49,7 +51,7 @@ namespace {
 // The origin of the keys of each slot of a shard.
 struct SlotSources {
   std::vector<shard::SlotSet> of_file;  // In the order of Sources::files.
-  shard::SlotSet kept;                  // From the survivor.
+  shard::SlotSet kept;                  // From the surviving node with the newest data.
   shard::SlotSet later;                 // From the end of the shard's archive.
   shard::SlotSet emptied;
 };
@@ -62,12 +64,13 @@ class Sources {
 
   // All files belong to one cluster, and to different shards.
   const std::vector<SourceFile>& files() const { return files_; }
-  // Returns true if the files come from another cluster than the group.
+  // Returns true if the backups come from another cluster than the one that `group` belongs to.
   bool IsForeign(const raft::Membership& group) const;
 
   Result<SlotSources> Assign(const raft::Membership& group, const shard::SlotSet& owned,
                              const Survivor& survivor);
-  // Builds the file, stages it at the plan's donor, and names it in the record. There must be a file or a survivor.
+  // Builds one backup file with the shard's new data, uploads it to the donor (the first founder), and puts its name
+  // into plan->record. Requires a source file or a surviving node.
   Status Stage(identity::Nodes& nodes, const SlotSources& slots, const Survivor& survivor,
                identity::RecoveryPlan* plan);
 
@@ -102,7 +105,7 @@ Status Download(identity::Nodes& nodes, const Address& node, const std::string& 
   }
 }
 
-// Returns the name of the staged file.
+// Uploads the file at `path` to the node, and returns the name under which the node has stored it.
 Result<std::string> Upload(identity::Nodes& nodes, const Address& node, const std::string& path) {
   KIWI_ASSIGN_OR_RETURN(const auto files, storage::OpenFiles(storage::ParentPath(path), nullptr));
   KIWI_ASSIGN_OR_RETURN(const auto file, files->Open(storage::FileName(path)));
@@ -157,7 +160,8 @@ Result<Sources> Sources::Read(const RecoverOptions& options) {
   }
   size_t early = 0;
   for (const std::string& origin : origins) {
-    // The archive of an idle shard ends before the target. If all archives do, the target is wrong.
+    // The archive of an idle shard may end before the --until target, and is then replayed to its end. If all archives
+    // end early, the target is wrong.
     Result<SourceFile> read = sources.ReadFile(origin, until);
     const bool ends_early =
         read.status().code() == StatusCode::kUnavailable && ++early < origins.size();
@@ -206,8 +210,8 @@ bool Sources::IsForeign(const raft::Membership& group) const {
 
 Result<SlotSources> Sources::Assign(const raft::Membership& group, const SlotSet& owned,
                                     const Survivor& survivor) {
-  // Each slot comes from the file that has it at the highest epoch. The owners in this map are positions in files_,
-  // counted from 1. A copy that was still arriving has the lowest rank.
+  // Each slot comes from the file that has it at the highest epoch, and a copy that was still being migrated in ranks
+  // lowest. `copies` uses positions in files_, counted from 1, in place of shard ids.
   shard::SlotMap copies;
   for (shard::ShardId at = 1; at <= files_.size(); ++at) {
     const shard::ShardState& state = files_[at - 1].state;
@@ -244,7 +248,7 @@ Result<Image> Sources::Assemble(const raft::Membership& group, const SlotSources
     SlotSet slots;
     bool keep_ttl = false;
   };
-  // The first part also brings the scripts and settings.
+  // The first part also supplies the scripts and settings, so the shard's own file goes first.
   std::vector<Part> parts;
   for (size_t i = 0; i < files_.size(); ++i) {
     parts.insert(files_[i].meta.membership.shard == group.shard ? parts.begin() : parts.end(),
@@ -263,7 +267,7 @@ Result<Image> Sources::Assemble(const raft::Membership& group, const SlotSources
     if (part.slots.empty()) continue;
     KIWI_ASSIGN_OR_RETURN(Image other, Load(part.path, part.keep_ttl));
     for (int db = 0; db < other.keyspace().databases(); ++db) {
-      // size() leaves out the slots that are arriving, which only database 0 can have.
+      // Skip empty databases, but never database 0: its size() leaves out the keys of slots that are being migrated in.
       if (db > 0 && other.db(db).size() == 0) continue;
       if (db >= image.keyspace().databases())
         return Status(StatusCode::kInvalidArgument,
@@ -301,7 +305,7 @@ using identity::Source;
 using shard::ShardId;
 using shard::ShardName;
 
-// A node that does not answer may only be restarting, for example after an interrupted recovery.
+// How long to wait for silent nodes, which may only be restarting, for example after an interrupted recovery.
 constexpr int64_t kPatienceMs = 2000;
 constexpr auto kDrawEntropy = [] { return EntropySeed(); };
 
@@ -358,14 +362,16 @@ Status CheckNotStuck(ClusterClientOptions options) {
       WriteFault(*status), CtlCommand(options, options.nodes), (*status)["stuck_at"].text));
 }
 
-// Returns true if options.generation has ended. Without --shard it checks shard 1, which is recovered first.
+// Returns true if the cluster is already past the generation named by --generation. Without --shard it checks shard 1,
+// which is recovered first.
 bool HasEnded(const ClusterSurvey& cluster, const RecoverOptions& options) {
   const auto group = cluster.groups.find(std::max(options.shard, shard::kFirstShard));
   return options.generation != 0 && group != cluster.groups.end() &&
          GenerationNumber(group->second.Generation()) > options.generation;
 }
 
-// Returns true if an earlier recovery has barred these disks, and its generation may run on nodes that do not answer.
+// Returns true if an earlier recovery has barred the group's disks, and the cluster that it founded may be running on
+// nodes that do not answer.
 bool MayHaveGoneOn(const Group& group, const RecoveryPlan& plan) {
   return GenerationNumber(plan.ended) > GenerationNumber(group.Generation()) &&
          !plan.absent.empty();
@@ -431,7 +437,7 @@ class Recovery {
  private:
   int64_t timeout_ms() const { return access_options_.cluster.timeout_ms; }
   bool replaces_keys() const { return options_.empty || !options_.from.empty(); }
-  // A backup folder covers all slots, even those of shards that were added later.
+  // Returns true if --from names a backup folder, which covers all slots, even those of shards that were added later.
   bool restores_all() const { return std::ranges::any_of(options_.from, IsBackupFolder); }
   std::string Label(ShardId id) const {
     return cluster_.groups.size() == 1 && id == shard::kFirstShard ? "the cluster" : ShardName(id);
@@ -451,7 +457,7 @@ class Recovery {
     if (options_.shard != 0 && options_.shard != id) return false;
     if (options_.waive) return group.CheckedIn().state == identity::State::kWaiting;
     if (options_.shard == 0 && std::ranges::count(options_.lost, id) != 0) return false;
-    if (!password_.empty()) return true;  // The restart disconnects any intruder.
+    if (!password_.empty()) return true;  // Restart all shards, to disconnect intruders.
     if (options_.from.empty()) return options_.empty || options_.from_node != 0 || !Serves(group);
     return options_.shard != 0 || sources_.IsForeign(group.known) || restores_all() ||
            std::ranges::any_of(sources_.files(), [id](const SourceFile& file) {
@@ -529,8 +535,9 @@ class Recovery {
     });
   }
 
-  // An unattended job must not recover twice. Its last run may have begun a generation on a node that is silent now, so
-  // all nodes must answer. The members in a backup are exempt if blank nodes at other addresses replace them.
+  // Keeps an unattended job from recovering twice: fails if a node does not answer, because the job's last run may have
+  // begun a new generation there. The members listed in a backup need not answer if blank nodes at other addresses
+  // replace them.
   Status CheckNotRunBefore(const Group& group, const RecoveryPlan& plan) const {
     const auto is_member = [&group](const identity::Surveyed& node) {
       return identity::FindMember(group.known, identity::AddressOf(node.view->self)) != nullptr;
@@ -555,7 +562,7 @@ class Recovery {
                                                : Source::kSurvivors,
                     .donor = options_.from_node,
                     .time_s = static_cast<uint32_t>(SystemClock().WallMs() / 1000)};
-    // If all disks are lost, only the operator may know the last generation.
+    // Trust --generation if it is later than any known one: after the loss of all disks, only the operator may know it.
     if (const uint64_t known = GenerationNumber(group.Generation()); known < options_.generation) {
       job->request.group.generation =
           group.Generation() + ((options_.generation - known) << identity::kGenerationRandomBits);
@@ -618,14 +625,14 @@ class Recovery {
     PrintLine("plan for " + Label(id));
   }
 
-  // Prints a line of the plan that the hash leaves out.
+  // Prints a line of the plan without adding it to the hash that --plan must match.
   void ShowLine(std::string_view label, const std::string& text) const {
     PrintLine(fmt::format("  {:<7}{}", label, text));
     Report(Listed("plan", {{"shard", described_}, {"kind", label}, {"text", text}}));
   }
 
-  // Prints a line of the plan, and adds it to the hash. If the text can change while the same losses are at stake,
-  // a stable `fact` is hashed in its place.
+  // Prints a line of the plan, and adds it to the hash that --plan must match. If `text` can vary between runs that
+  // lose the same data, pass a stable `fact` to be hashed instead.
   void AddLine(std::string_view label, const std::string& text,
                std::optional<std::string> fact = {}) {
     ShowLine(label, text);
@@ -733,7 +740,8 @@ class Recovery {
                            ", if their source has handed them over");
   }
 
-  // Describes a shard in state kBehind. If it has lost slots, the cause is old disks or another shard's recovery.
+  // Prints the losses of a shard that lacks acknowledged writes (State::kBehind). The cause is an old copy of its disks
+  // or, if it has lost slots, possibly another shard's recovery.
   void DescribeBehind(const Job& job) const {
     if (job.ceded.empty())
       return ShowLine("loses", "all later writes, because these disks are an older copy");
@@ -765,9 +773,11 @@ class Recovery {
     if (holder == nullptr) return nullptr;
     const identity::NodeView& view = *holder->view;
     if (own_log && donor.disk == identity::Disk::kIntact && view.self == donor.self) return nullptr;
-    // With shards, the logged command (MakeKeepUsersCommand) compares the versions of the users itself.
+    // With shards or a backup of another cluster, no comparison is needed here. With shards, the command from
+    // MakeKeepUsersCommand compares the versions of the users itself.
     if (job.start || sources_.IsForeign(job.group())) return holder;
-    // Terms are not compared, because an older copy of a disk raises its term when it starts.
+    // Prefer the users of a backup that is newer than the node's. Terms are not compared, because an older copy of a
+    // disk raises its term when it starts.
     const auto is_newer = [&view](const SourceFile& file) {
       return std::tie(file.meta.membership.generation, file.meta.index) >
              std::tie(view.membership.generation, view.users_index);
@@ -816,7 +826,8 @@ class Recovery {
     return AwaitService(group.nodes, id, group.Generation());
   }
 
-  // Finds missing keys, full disks and edited configurations while the old generation still serves.
+  // Tries the steps of a job that can fail, so that missing encryption keys, full disks and edited configurations are
+  // found while the old cluster still serves.
   Status Rehearse(const Job& job) {
     RecoveryPlan plan = job.plan;
     const auto check_restart = [&](const identity::Surveyed& node) -> Status {
@@ -833,7 +844,8 @@ class Recovery {
   Status CarryOut(std::vector<Job>& jobs) {
     for (const Job& job : jobs)
       KIWI_RETURN_IF_ERROR(Rehearse(job).WithContext("nothing was changed"));
-    // Bar the later shards now, so that no slot moves from one of them to a shard that is already recovered.
+    // Stop (bar) the disks of all shards after the first now, so that no slot moves from one of them to a shard that is
+    // already recovered.
     for (const Job& job : std::span(jobs).subspan(1)) {
       for (const identity::Surveyed& node : job.plan.founders)
         KIWI_RETURN_IF_ERROR(
@@ -843,12 +855,14 @@ class Recovery {
       const auto prepare = [&](RecoveryPlan& plan) {
         Job now = job;
         now.plan = plan;
-        // ReadUsers makes the survivor apply its whole log, which may end with a change of users or slots.
+        // ReadUsers is called for its side effect: the surviving node applies its whole log, so that the survey below
+        // sees its last changes of users and slots.
         const identity::Surveyed* const survivor = FindSurvivor(plan.founders).node;
         if (survivor != nullptr && job.request.source == Source::kFile)
           KIWI_RETURN_IF_ERROR(nodes_.Call(survivor->address, identity::ReadUsers{}).status());
         KIWI_RETURN_IF_ERROR(Survey());
-        // The balancer may have moved slots before the bar. Those that came from other shards stay as they are.
+        // Plan the slots again, because the balancer may have moved some before the disks were barred. Slots that have
+        // come from other shards keep their keys.
         KIWI_RETURN_IF_ERROR(PlanSlots(plan, planned_, &now));
         if ((job.slots.emptied | job.arriving).Contains(now.slots.emptied | now.arriving))
           return Prepare(now, plan);
@@ -862,8 +876,8 @@ class Recovery {
         login.user.clear();
         login.password = password_;
       }
-      // Wait for this shard's data and leader, because later shards need its users and directory. Wait for its
-      // check-in only at the end, because the check-in needs another shard as its witness.
+      // Wait until this shard has its data and a leader, because later shards need its users and directory. Wait for it
+      // to serve only after the loop, because another shard must confirm it first (shard/core/check_in.h).
       KIWI_RETURN_IF_ERROR(AwaitService(job.plan.founders, shard::kNoShard, job.group().generation,
                                         &job.plan.record));
     }
@@ -873,7 +887,8 @@ class Recovery {
     return {};
   }
 
-  // Adds the commands and the staged file to the founding record.
+  // Completes plan.record, the founding record, with the commands that set the users and the shard state. If the data
+  // come from a file, also builds and uploads that file.
   Status Prepare(const Job& job, RecoveryPlan& plan) {
     const bool first = job.group().shard == shard::kFirstShard;
     std::vector<std::vector<std::string>>& logged = plan.record.commands;
@@ -899,8 +914,9 @@ class Recovery {
     return sources_.Stage(nodes_, job.slots, FindSurvivor(plan.founders), &plan);
   }
 
-  // Waits until the nodes have the data and a leader. Unless `id` is kNoShard, they must also have checked in.
-  // If `record` is set, it is sent to the other founders once the donor has taken it, in case they missed it.
+  // Waits until the nodes have the data and a leader. Unless `id` is kNoShard, also waits until the shard has passed
+  // its check-in (shard/core/check_in.h). If `record` is set, it is sent to the other founders once the first one has
+  // taken it, in case they missed it.
   Status AwaitService(const std::vector<identity::Surveyed>& founders, ShardId id,
                       uint64_t generation, const identity::Ticket* record = nullptr) {
     std::vector<Address> addresses;

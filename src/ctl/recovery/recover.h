@@ -30,7 +30,8 @@ struct RecoverOptions {
   backup::Keys keys;
 };
 
-// Prints the plan and the outcome. Returns kAborted if a new generation has begun, but does not serve in time.
+// Runs the recovery, and prints its plan and outcome. Returns kAborted if the recovered cluster (the new generation)
+// has been founded, but does not serve in time.
 Status Recover(RaftAccessOptions access, const RecoverOptions& options);
 
 }  // namespace kiwi::ctl

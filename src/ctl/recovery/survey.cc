@@ -79,7 +79,7 @@ class RaftPortNodes final : public identity::Nodes, raft::TransportHandler {
   }
 
  private:
-  // The transport has no peers.
+  // These callbacks do nothing, because kiwi-ctl only makes calls and has no Raft peers.
   void OnMessage(raft::Message&&) override {}
   void OnUnreachable(raft::NodeId) override {}
   void OnService(raft::NodeId, raft::ServiceKind, std::string&&) override {}
@@ -230,7 +230,8 @@ class Surveyor {
                         blank_.front().address.ToString(), blank_.front().error)};
   }
 
-  // A shard that was wiped or rolled back has no directory, but remembers which node of another shard last called it.
+  // Finds the other shards through nodes that have lost their shard directory. A shard that was wiped or rolled back
+  // still remembers which node of another shard last called it.
   Status FollowCallers() {
     std::vector<Surveyed> nodes = blank_;
     for (const auto& [id, group] : cluster_.groups)
@@ -315,8 +316,8 @@ class Surveyor {
     group->nodes = identity::SurveyGroup(nodes_, std::move(addresses), group->known);
   }
 
-  // Fails if the cluster of the backup still runs elsewhere. The operator may want a copy, which must not bar the
-  // original.
+  // Fails if the backup's original cluster still runs at other addresses. A recovery would stop that cluster from
+  // acknowledging writes, although the operator may only want a copy.
   Status CheckGone(std::span<const SourceFile> files) {
     Addresses former;
     for (const SourceFile& file : files) {
@@ -426,7 +427,8 @@ Result<std::optional<shard::GenerationStart>> PlanShardStart(identity::Nodes& no
                                                              const ClusterSurvey& cluster,
                                                              const raft::Membership& group,
                                                              std::span<const shard::ShardId> lost) {
-  // Only a leader knows all that its shard has acknowledged.
+  // The state of another shard counts as stale unless its leader answers, because only a leader knows all that the
+  // shard has acknowledged.
   std::vector<shard::ShardState> answering;
   std::vector<shard::ShardState> stale;
   for (const auto& [id, other] : cluster.groups) {

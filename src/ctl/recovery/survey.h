@@ -75,7 +75,8 @@ struct Group {
 
   // Returns the newest generation that any node or backup knows of.
   uint64_t Generation() const;
-  // Returns the result of the leader's check-in (shard/core/check_in.h), or the worst one if several nodes lead.
+  // Returns whether the shard may serve according to its leader's check-in with another shard (shard/core/check_in.h).
+  // If several nodes lead, returns the worst result.
   identity::Condition CheckedIn() const;
 };
 
@@ -94,15 +95,15 @@ Result<ClusterSurvey> SurveyCluster(identity::Nodes& nodes, const std::vector<Ad
                                     std::span<const SourceFile> files,
                                     shard::ShardId newcomers_shard);
 
-// Returns the founder with the newest data.
+// Returns the node with the newest data among `founders`, the members of the recovered shard.
 Survivor FindSurvivor(std::span<const identity::Surveyed> founders);
 
-// Returns the node of any shard that has the newest users, even on a damaged disk, or null. A donor that keeps its log
-// wins a tie.
+// Returns the node of any shard that has the newest ACL users, even on a damaged disk, or null. The node with the id
+// `donor` wins a tie.
 const identity::Surveyed* FindNewestUsers(const ClusterSurvey& cluster, raft::NodeId donor);
 
-// Plans the state with which `group`, the membership of a founding record, begins. It has the newest functions, settings
-// and users of an intact node. Returns nothing without shards, and fails like shard::PlanGeneration.
+// Plans the shard state with which the recovered `group` begins. That state includes the newest functions, settings and
+// users of any intact node. Returns nullopt without shards, and fails like shard::PlanGeneration.
 Result<std::optional<shard::GenerationStart>> PlanShardStart(identity::Nodes& nodes,
                                                              const ClusterSurvey& cluster,
                                                              const raft::Membership& group,

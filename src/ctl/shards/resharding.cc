@@ -132,7 +132,8 @@ class Attempt {
     KIWI_ASSIGN_OR_RETURN(const Value before, Migrations());
     for (const Value& migration : before.items) earlier_.insert(migration["name"].text);
 
-    // A request whose reply was lost is sent again and then refused, so only the list tells the outcome.
+    // A refusal does not prove failure: if a reply is lost, the request is resent and refused as a duplicate. So read
+    // the outcome from the source's list of migrations.
     const Status asked = directory_.Send(source_, Request()).status();
     if (!asked.ok() && asked.code() != StatusCode::kInvalidArgument) return asked;
     KIWI_ASSIGN_OR_RETURN(const Value migration, AwaitEnd(report));
@@ -201,7 +202,7 @@ class Attempt {
       own = FindOwnEntry();
       if (!own.ok() || !own->list || HasEnded(*own)) return true;
       const std::string& state = (*own)["state"].text;
-      // The state stays "aborting" for as long as the target is unreachable.
+      // Stop waiting at "aborting", a state that lasts for as long as the target is unreachable.
       if (state == "aborting") return true;
       if (std::exchange(reported, state) != state) report(state);
       return false;
@@ -263,7 +264,8 @@ Status MoveSlots(DirectoryClient* directory, const SlotMove& move,
 
 namespace {
 
-// A new plan is needed only after another actor has moved slots towards the same goal, so the limit can be high.
+// Limits how often FollowPlan plans again. It can be high, because a new plan is needed only after the balancer or
+// another client has moved slots, which is progress too.
 constexpr int kPlansMax = 1000;
 
 struct PlannedMove {
@@ -321,7 +323,8 @@ Status ShowPlan(DirectoryClient* directory, shard::ShardId only_source) {
   return {};
 }
 
-// Returns kBusy if somebody else has moved slots, which makes the rest of the plan obsolete.
+// Executes the moves of the plan in order. Returns kBusy if somebody else has moved slots, which makes the rest of the
+// plan obsolete.
 Status CarryOut(DirectoryClient* directory, const MovePlan& plan, const Topology& planned_for) {
   shard::SlotSet moved;
   for (size_t i = 0; i < plan.size(); ++i) {
@@ -345,7 +348,8 @@ Status CarryOut(DirectoryClient* directory, const MovePlan& plan, const Topology
   return {};
 }
 
-// Carries out one whole plan. It does not continue until the plan is empty, because under writes that may never happen.
+// Fetches a plan and carries it out, and plans again only if other migrations interfere. It does not repeat until the
+// plan is empty, because under writes that may never happen.
 Status FollowPlan(DirectoryClient* directory, shard::ShardId only_source) {
   for (int round = 1;; ++round) {
     KIWI_ASSIGN_OR_RETURN(Topology topology, directory->Read());
@@ -412,7 +416,8 @@ Status EvenOut(DirectoryClient* directory) {
   KIWI_RETURN_IF_ERROR(FollowPlan(directory, shard::kNoShard));
   KIWI_ASSIGN_OR_RETURN(const Topology topology, AwaitNoMigration(directory));
   for (const Shard& shard : topology.shards) KIWI_RETURN_IF_ERROR(CheckSettled(shard));
-  // If a full shard has cut the plan short, the server refuses the next one and says why.
+  // Ask for one more plan only to get its error: if a full shard has cut the last plan short, the server refuses and
+  // says why.
   const Status further = FetchPlan(directory, shard::kNoShard).status();
   return further.code() == StatusCode::kInvalidArgument ? further : Status();
 }
