@@ -72,7 +72,7 @@ Status StageClone(const request::EngineOptions& options, const RestoreSource& so
   datadir::StagedFile staged(options.dir, options.keys);
   const Result<datadir::Identity> stored = datadir::ReadIdentity(options.dir);
   const bool pending = stored.ok() && stored->pending;
-  // An earlier start has staged the file, and was interrupted while it founded the cluster.
+  // Nothing to do: an earlier start has restored the backup, and was interrupted while founding the cluster from it.
   if (pending && stored->ticket.value().staged.starts_with(identity::kClonePrefix)) return {};
   if (pending || !datadir::IsBlank(request::PlaceOf(options))) {
     return {StatusCode::kInvalidArgument,
@@ -101,7 +101,7 @@ Status BackupFetches::Begin(uint64_t client_id) {
       return {StatusCode::kBusy,
               std::to_string(kFetchesMax) + " clients are already fetching backups"};
     }
-    fetches_[client_id] = {};  // Reserves a place while the checkpoint is written.
+    fetches_[client_id] = {};  // Counts against kFetchesMax while Open() runs.
   }
   Result<std::unique_ptr<raft::SnapshotReader>> reader = Open();
   MutexLock lock(mu_);
@@ -144,7 +144,7 @@ void BackupFetches::Drop(uint64_t client_id) {
   MutexLock lock(mu_);
   const auto it = fetches_.find(client_id);
   if (it == fetches_.end()) return;
-  reaper_.Discard(std::move(it->second.reader));
+  lazy_free_.Discard(std::move(it->second.reader));
   fetches_.erase(it);
 }
 
@@ -156,7 +156,7 @@ void BackupFetches::DropIdle() {
       ++it;
       continue;
     }
-    reaper_.Discard(std::move(it->second.reader));
+    lazy_free_.Discard(std::move(it->second.reader));
     it = fetches_.erase(it);
   }
 }

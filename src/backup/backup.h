@@ -1,4 +1,5 @@
-// Backups: a snapshot stream (docs/formats.md) in a file or over a connection, and clones that begin with one.
+// Writes backups, which are snapshot streams (docs/formats.md), to a file or a connection. Also prepares a clone: a new
+// cluster that starts from a backup.
 #pragma once
 
 #include <cstdint>
@@ -15,7 +16,7 @@
 #include "base/status.h"
 #include "config/option.h"
 #include "datadir/snapshot_keeper.h"
-#include "keyspace/reaper.h"
+#include "keyspace/lazy_free.h"
 #include "raft/core/types.h"
 #include "raft/node/state_machine.h"
 #include "request/engine.h"
@@ -37,9 +38,9 @@ Result<std::string> BackupPath(const std::string& folder, const std::string& nam
 // Returns kInvalidArgument if the file exists.
 Result<BackupInfo> WriteBackup(datadir::SnapshotKeeper& snapshots, const std::string& path);
 
-// Stages a backup or an archive in a blank data directory, as the data of a new cluster. `users` may be null, and
-// otherwise take precedence over the restored ones. Returns kInvalidArgument if the directory has data. After any error
-// the directory is still blank.
+// Restores a backup or an archive into the datadir::StagedFile of a blank data directory, from which the next start
+// founds a new cluster. Unless `users` is null, it takes precedence over the restored users. Returns kInvalidArgument
+// if the directory has data. After any error the directory is still blank.
 Status StageClone(const request::EngineOptions& options, const RestoreSource& source,
                   const acl::AclUserTable* users, Clock* clock);
 
@@ -70,7 +71,7 @@ class BackupFetches {
 
  private:
   struct Fetch {
-    // Used by the client's requests, one at a time. Null until its checkpoint is written.
+    // Null until the checkpoint for this backup is written. The client's requests use the reader one at a time.
     std::shared_ptr<raft::SnapshotReader> reader;
     int64_t used_ns = 0;
   };
@@ -82,10 +83,10 @@ class BackupFetches {
   Clock* const clock_;
   Mutex mu_;
   std::map<uint64_t, Fetch> fetches_ KIWI_GUARDED_BY(mu_);  // By client id.
-  keyspace::Reaper reaper_;  // Closes readers, which may wait for the disk.
+  keyspace::LazyFree lazy_free_;  // Closes readers in the background, because that may block.
 };
 
-// The services of this folder that a server runs. Create them before the node starts.
+// A server's services for backups, the archive and encryption keys. Create them before the node starts.
 struct Backups {
   // The pointers must outlive the struct.
   Backups(request::Engine* open_engine, Clock* clock, std::string folder)
@@ -99,7 +100,7 @@ struct Backups {
   void AddStats(metrics::Report& out);
 
   request::Engine& engine;
-  const std::string dir;  // The folder of RAFT.BACKUP.
+  const std::string dir;  // The folder that RAFT.BACKUP writes to.
   BackupFetches fetches;
   ArchiveService archive;
   KeyRotation key_rotation;

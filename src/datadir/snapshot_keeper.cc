@@ -32,7 +32,7 @@ class Reader : public raft::SnapshotReader {
   size_t chunk_bytes() const { return chunk_bytes_; }
 
  private:
-  const std::shared_ptr<StateStore> store_;  // keeps the directory
+  const std::shared_ptr<StateStore> store_;  // keeps the directory from being removed
   const std::unique_ptr<keyspace::CheckpointFile> file_;
   const raft::SnapshotMeta meta_;
   const size_t chunk_bytes_;
@@ -156,7 +156,7 @@ Result<std::unique_ptr<raft::SnapshotStage>> SnapshotKeeper::StageSnapshot() {
   const std::string name = NewStateDirName();
   Result<std::shared_ptr<StateStore>> store = StateStore::Open(options_.state, name);
   if (!store.ok()) {
-    // Clean up, because the sender will retry many times.
+    // Remove the new directory, because each of the sender's many retries would leave another one.
     if (!options_.state.in_memory) (void)RemoveStateDir(options_.state.data_dir, name);
     staging_.store(false);
     return store.status().WithContext("cannot stage a snapshot");
@@ -185,13 +185,13 @@ Status SnapshotKeeper::InstallSnapshot(raft::SnapshotStage& snapshot) {
   KIWI_LOG(kInfo, "snapshot installed index={} term={} state={}", stage.meta().index,
            stage.meta().term, stage.store_->name());
   old->Retire();
-  reaper_.Discard(std::move(old));
+  lazy_free_.Discard(std::move(old));
   return {};
 }
 
-// The old keys are gone and the log refers to the snapshot, so only a restart can continue. After a
-// transient error it loads the snapshot again. A corrupt checkpoint is renamed first, so that the
-// restart finds damage, which the leader repairs.
+// Restarts the process after a snapshot has failed to load. The node cannot continue, because the old keyspace is gone
+// and the log refers to the snapshot. After a transient error, the restart loads the snapshot again. A corrupt
+// checkpoint is renamed first, so that the restart finds damage, which the leader repairs.
 void SnapshotKeeper::RestartUnloaded(StateStore& store, const Status& error) const {
   KIWI_LOG(kError, "cannot load a snapshot that has passed its check state={} error=\"{}\"",
            store.name(), error.ToString());

@@ -1,6 +1,6 @@
-// Handles the state in Raft snapshots: sends the last checkpoint, stages an incoming snapshot, and
-// replaces the current state by it. The replacement takes effect with a batch of the log
-// (raft::LogBatch::state_dir).
+// The state machine's side of Raft snapshots: reads the last checkpoint for sending, stores an incoming snapshot in a
+// new state directory (a raft::SnapshotStage), and installs it. The switch to that directory becomes durable when the
+// log records its name (raft::LogBatch::state_dir).
 #pragma once
 
 #include <atomic>
@@ -14,7 +14,7 @@
 #include "keyspace/checkpoint.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/keyspace.h"
-#include "keyspace/reaper.h"
+#include "keyspace/lazy_free.h"
 #include "raft/node/state_machine.h"
 
 namespace kiwi::datadir {
@@ -27,8 +27,8 @@ struct SnapshotKeeperOptions {
   std::function<void()> restart_now;
 };
 
-// Thread-safe, but each reader or stage belongs to one thread at a time. Must outlive its readers
-// and stages.
+// Thread-safe. Must outlive the SnapshotReader and SnapshotStage objects that it returns, each of which belongs to one
+// thread at a time.
 class SnapshotKeeper {
  public:
   // The keyspace and its checkpointer, which uses the store's files, must outlive the keeper.
@@ -41,23 +41,24 @@ class SnapshotKeeper {
     std::unique_ptr<keyspace::CheckpointFile> file;
     CheckpointHost host;
   };
-  // Returns kUnavailable if there is none yet, or if the data are known to differ from the cluster's.
+  // Returns kUnavailable if there is no checkpoint yet, or if this node's data are known to differ from the cluster's.
   Result<Checkpoint> OpenCheckpoint() const;
 
   // See raft::StateMachine.
   Result<std::unique_ptr<raft::SnapshotReader>> OpenSnapshot(size_t chunk_bytes);
   Result<std::unique_ptr<raft::SnapshotStage>> StageSnapshot();
   Status InstallSnapshot(raft::SnapshotStage& stage);
-  // Makes running and later calls of a stage's Finish return kAborted soon. Call at shutdown.
+  // Makes running and later calls of SnapshotStage::Finish return kAborted soon. Call at shutdown.
   void CancelStaging() { cancelled_.store(true); }
-  // Returns true from StageSnapshot until that stage is destroyed.
+  // Returns true while a SnapshotStage from StageSnapshot exists, that is, while a snapshot is being received.
   bool staging() const { return staging_.load(); }
   // Works like OpenSnapshot, but returns the stored bytes, which may be encrypted. A snapshot is
   // always plain, because its receiver has keys of its own.
   Result<std::unique_ptr<raft::SnapshotReader>> OpenBackup(size_t chunk_bytes);
 
   std::shared_ptr<StateStore> store() const KIWI_EXCLUDES(mu_);
-  // Data are disputed if they differ from a peer's, but may be the right ones. They may be backed up, but not sent.
+  // Data are disputed if they differ from a peer's, but may be the right ones. OpenCheckpoint then succeeds although
+  // the state is marked as diverged, so that a backup can be taken. Such data must not be sent to peers.
   void SetDisputed(bool on) { disputed_.store(on); }
   bool disputed() const { return disputed_.load(); }
 
@@ -81,7 +82,7 @@ class SnapshotKeeper {
 
   mutable Mutex mu_;
   std::shared_ptr<StateStore> store_ KIWI_GUARDED_BY(mu_);
-  keyspace::Reaper reaper_;  // closes and removes replaced states
+  keyspace::LazyFree lazy_free_;  // closes and removes replaced states
 };
 
 }  // namespace kiwi::datadir

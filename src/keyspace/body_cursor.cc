@@ -9,7 +9,7 @@
 namespace kiwi::keyspace {
 namespace {
 
-constexpr size_t kPiecesOfFields = 64;  // per hold of the lock
+constexpr size_t kPiecesOfFields = 64;  // pieces read per lock acquisition
 
 }  // namespace
 
@@ -34,8 +34,8 @@ BodyCursor::~BodyCursor() {
     while (*link != this) link = &(*link)->next_cursor_;
     *link = next_cursor_;
   });
-  // The last holder hands the body to the reaper.
-  if (body_.Unref()) impl.reaper.Discard(std::shared_ptr<Body>(&body_));
+  // If the key is gone, this cursor may hold the last reference. The body is then freed in the background.
+  if (body_.Unref()) impl.lazy_free.Discard(std::shared_ptr<Body>(&body_));
 }
 
 void BodyCursor::Held(FunctionRef<void()> run) {
@@ -86,7 +86,7 @@ bool BlobCursor::Next(std::string* out) {
     const auto& blob = static_cast<const Blob&>(body());
     if (image == nullptr) out->append(part(blob.bytes().substr(begin, Blob::kPieceBytes)));
   });
-  // The image of a blob's piece is one run of bytes.
+  // BytesImage emits the whole piece in one call, which `part` relies on.
   if (image != nullptr) image->Emit([&](std::string_view piece) { out->append(part(piece)); });
   return any;
 }

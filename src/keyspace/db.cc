@@ -79,7 +79,7 @@ const Object* Db::Look(std::string_view key) const {
 void Db::NoteAccess(const Object& object) const {
   const uint32_t now_s = std::max(static_cast<uint32_t>(access_.now_ms / 1000), access_.access_s);
   const KeyspaceOptions& options = keyspace_.options();
-  if (IgnoresReads(options.eviction_policy())) return;  // Edit notes the changes.
+  if (IgnoresReads(options.eviction_policy())) return;  // Edit::RaiseChange records writes.
   if (CountsUses(options.eviction_policy())) return object.NoteAccess(object.access().Used(now_s));
   if (!CountsAccesses(options.eviction_policy()))
     return object.NoteAccess(object.access().At(now_s));
@@ -107,7 +107,7 @@ bool Db::ChangedSince(std::string_view key, uint64_t since, bool existed) const 
   const ModifiedFloors& floors = impl.floors[static_cast<size_t>(index_)];
   if (floors.swapped > since || (existed && floors.flushed > since)) return true;
   const uint16_t slot = KeySlot(key);
-  // Another shard may have changed the key while it had the slot.
+  // If the slot has migrated since then, another shard may have changed the key meanwhile.
   if (impl.slots.moved_at(slot) > since) return true;
   // The key may have expired without any entry removing it.
   if (existed && FindNoTouch(key) == nullptr) return true;
@@ -213,7 +213,7 @@ auto SumOverStripes(const Database& database, Field field) {
   return sum;
 }
 
-// Visits the stripes that have keys, each with its hidden slots, until `visit` returns false.
+// Visits each non-empty stripe of `db`, with the mask of its hidden slots, until `visit` returns false.
 template <typename Visit>
 void ForEachStripe(Keyspace::Impl& impl, int db, Visit visit) {
   for (int i = 0; i < kStripeCount; ++i) {
@@ -291,7 +291,7 @@ void Db::Clear() {
     if (place->stripes[i] != nullptr) impl.stripes[i].bytes -= place->stripes[i]->bytes();
   }
   auto dropped = std::exchange(place, std::make_shared<Database>(impl.next_database_id++));
-  impl.reaper.Discard(std::move(dropped));
+  impl.lazy_free.Discard(std::move(dropped));
   if (auto* const watch = impl.slot_watch.listener()) watch->OnKeysReplaced();
   if (impl.slots.sharded()) impl.records.Set(kLastFlushRecord, std::to_string(access_.log_index));
   impl.RaiseDatabaseChange(index_);
@@ -361,7 +361,8 @@ const Object* Db::FirstKey() const {
   return first;
 }
 
-// A page must not depend on leaf boundaries, because the shape of a table differs between nodes.
+// Where a call stops must not depend on leaf boundaries, because the same keys may be split into different leaves
+// on different nodes.
 uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)> visit,
                   std::optional<uint16_t> only_slot) const {
   const Database& database = keyspace_.impl().database(index_);
@@ -384,7 +385,8 @@ uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)
     if (!only_slot && slots.hides(static_cast<uint16_t>(slot))) continue;
     stripe->ForEachInSlot(static_cast<uint16_t>(slot), from, [&](const Object& object) {
       const auto position = [&] { return MakeCursor(slot, stripe->Hash(object.key())); };
-      // A cursor cannot separate keys at the same position.
+      // Stop only between positions: keys that share a position have the same cursor, so one call must visit them
+      // all.
       if (full() && position() != last) {
         next = position();
         return false;

@@ -187,7 +187,7 @@ Object* Edit::Release() {
   return TakeOut();
 }
 
-void Edit::Discard(std::shared_ptr<void> garbage) { impl_.reaper.Discard(std::move(garbage)); }
+void Edit::Discard(std::shared_ptr<void> garbage) { impl_.lazy_free.Discard(std::move(garbage)); }
 
 void Edit::Remove() { impl_.FreeObject(Release()); }
 

@@ -15,7 +15,7 @@
 #include "keyspace/change.h"
 #include "keyspace/db_stripe.h"
 #include "keyspace/keyspace.h"
-#include "keyspace/reaper.h"
+#include "keyspace/lazy_free.h"
 #include "keyspace/records.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/uploads.h"
@@ -64,13 +64,13 @@ struct ModifiedFloors {
 struct Database {
   explicit Database(uint32_t database_id) : id(database_id) {}
   const uint32_t id;  // never used again by this process
-  // Notified of created and removed keys. Changing it requires all stripes (shared) and cursors_mu.
+  // Cursors to notify of created and removed keys. Changing the list requires all stripes (shared) and cursors_mu.
   std::vector<KeyCursor*> key_cursors;
   std::array<std::unique_ptr<DbStripe>, kStripeCount> stripes;  // [i] guarded by stripe i's lock
 };
 
 struct alignas(64) StripeState {
-  // The stripe is held exclusively.
+  // The caller holds this stripe exclusively, so no atomic add is needed.
   void CountChanges(uint64_t count) {
     changes.store(changes.load(std::memory_order_relaxed) + count, std::memory_order_relaxed);
   }
@@ -120,7 +120,7 @@ struct Keyspace::Impl {
   std::atomic<bool> commands_followed{false};
   std::atomic<uint64_t> expired_keys{0};
   std::atomic<uint64_t> expired_fields{0};
-  Reaper reaper;
+  LazyFree lazy_free;
   std::array<StripeState, kStripeCount> stripes;
   WriteChecksum checksum;
 

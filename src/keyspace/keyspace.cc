@@ -19,7 +19,7 @@
 namespace kiwi::keyspace {
 namespace {
 
-// The reaper frees bodies of more allocations than this.
+// A body with more allocations than this is freed in the background, by the LazyFree.
 constexpr size_t kFreeInlineMax = 64;
 
 // Yields the core periodically, while no stripe is held. Otherwise the kernel would preempt a busy
@@ -110,11 +110,11 @@ void Keyspace::Impl::FreeObject(Object* object) {
 }
 
 void Keyspace::Impl::FreeBody(Body* body) {
-  if (!body->Unref()) return;  // Another holder frees it.
+  if (!body->Unref()) return;  // A cursor or checkpoint still uses the body, and will free it.
   if (body->allocation_count() <= kFreeInlineMax && body->memory_bytes() <= kFreeInlineMaxBytes) {
     delete body;
   } else {
-    reaper.Discard(std::shared_ptr<Body>(body));
+    lazy_free.Discard(std::shared_ptr<Body>(body));
   }
 }
 
@@ -162,7 +162,7 @@ Status Keyspace::ChangeSettings(const KeyspaceOptions& wanted) {
                   " keys, so databases stays at " + std::to_string(databases())};
     }
   }
-  // Surplus databases are kept, empty, because clients may still have them selected.
+  // Lowering `databases` keeps the surplus ones, empty, because clients may still have them selected.
   impl_->MakeDatabases(static_cast<size_t>(wanted.databases));
   impl_->StoreSettings(wanted);
   return {};
@@ -205,7 +205,7 @@ void Keyspace::TakeContents(Keyspace& loaded) {
         moved->MoveTo(impl_->SharedWith(stripe));
       }
     }
-    impl_->reaper.Discard(std::exchange(impl_->databases[i], std::move(from.databases[i])));
+    impl_->lazy_free.Discard(std::exchange(impl_->databases[i], std::move(from.databases[i])));
     impl_->floors[i] = from.floors[i];
   }
   for (size_t stripe = 0; stripe < impl_->stripes.size(); ++stripe) {
@@ -268,7 +268,8 @@ void Keyspace::CollectExpired(int stripe, int64_t now_ms, size_t limit,
 
 namespace {
 
-// Keys of slots that are not served belong to a migration, so they are never evicted.
+// Counts the keys that may be evicted. Keys in slots that this shard does not serve belong to a migration, and are
+// left out.
 uint64_t EvictableKeys(Keyspace::Impl& impl, int db, int stripe, bool expiring) {
   const DbStripe* const keys = impl.FindStripe(db, stripe);
   return keys == nullptr ? 0 : keys->Count(expiring, impl.slots.unserved(stripe));
@@ -302,7 +303,7 @@ uint64_t Keyspace::memory_bytes() const {
   return static_cast<uint64_t>(std::max<int64_t>(bytes, 0));
 }
 
-size_t Keyspace::pending_frees() const { return impl_->reaper.pending(); }
+size_t Keyspace::pending_frees() const { return impl_->lazy_free.pending(); }
 uint64_t Keyspace::changes() const {
   uint64_t changes = 0;
   for (const StripeState& stripe : impl_->stripes) {
@@ -315,14 +316,14 @@ uint64_t Keyspace::expired_keys() const { return impl_->expired_keys.load(); }
 uint64_t Keyspace::expired_fields() const { return impl_->expired_fields.load(); }
 void Keyspace::CountExpiredFields(uint64_t count) { impl_->expired_fields.fetch_add(count); }
 
-uint64_t Keyspace::background_frees() const { return impl_->reaper.freed(); }
+uint64_t Keyspace::background_frees() const { return impl_->lazy_free.freed(); }
 
 // --- digests ---
 
 namespace {
 
-// Includes the expiry times of fields only if `with_times` is set, because they refer to this cluster's
-// replicated clock.
+// Digests a value. With `with_times`, it covers when each hash field expires; otherwise only whether it does,
+// because the times refer to this cluster's replicated clock and differ between clusters.
 Digest DigestOfValue(const Object& object, bool with_times) {
   Digest digest;
   RowOf(object.type()).digest(object, digest);
@@ -359,7 +360,7 @@ std::array<uint8_t, 20> Keyspace::Digest(int64_t now_ms) const {
       all.Add(bytes);
       return true;
     };
-    // Hidden keys count: the nodes of a shard must agree on them as well.
+    // Include the keys of hidden slots, because the nodes of a shard must agree on them too.
     for (const auto& stripe : impl_->database(db).stripes) {
       if (stripe != nullptr) stripe->ForEachInOrder(/*without=*/{}, add);
     }

@@ -135,7 +135,7 @@ def test_writes_stay_ordered_beside_long_readers(start_node):
 
 
 def test_large_values_are_freed_in_the_background(client):
-    """Every command that drops a large value hands it to the reaper, whose count returns to zero."""
+    """Every command that drops a large value hands it to the lazy-free thread, whose count returns to zero."""
     fields = [v for i in range(2000) for v in (f"f{i}", "v")]
     dropping = [("DEL", "a"), ("UNLINK", "a"), ("SET", "a", "small"), ("RENAME", "b", "a"), ("PEXPIRE", "a", -1)]
     done = 0

@@ -12,7 +12,7 @@
 namespace kiwi::keyspace {
 
 // Thread-safe. The thread starts on first use, and the destructor frees what is left.
-class Reaper {
+class LazyFree {
  public:
   void Discard(std::shared_ptr<void> garbage);
   size_t pending() const { return pending_.load(std::memory_order_relaxed); }
