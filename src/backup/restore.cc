@@ -8,7 +8,7 @@
 #include <utility>
 #include <vector>
 
-#include "backup/reader.h"
+#include "backup/archive_reader.h"
 #include "base/hash.h"
 #include "base/log.h"
 #include "keyspace/checkpoint.h"
@@ -48,7 +48,7 @@ Result<std::optional<Commands>> ReadCommands(const raft::Entry& entry) {
 // Returns the positions of the records that are voided (marked to be skipped) by entries after `index`.
 std::vector<raft::RecordPosition> FindVoided(const Reader& archive, raft::LogIndex index) {
   std::vector<raft::RecordPosition> voided;
-  // The replay reports damage itself, if it comes that far.
+  // Ignore errors: Replayer reports a damaged entry if it gets that far.
   (void)archive.ForEachEntry(index + 1, raft::kNoLimit, [&voided](const raft::Entry& entry) {
     if (const auto position = raft::ReadVoid(entry)) voided.push_back(*position);
     return Status();
@@ -67,9 +67,9 @@ Status CheckNotSpoiled(const Reader& archive, const Backup& backup) {
   return {};
 }
 
-// Applies the entries after `host` up to the target with the server's applier, and advances `host` to that point. It fails
-// unless it reaches the target, no entry needs more than `feature_level`, and all checksums of writes match.
-// kUnavailable means that the archive is sound, but ends before the target.
+// Applies the archived entries after `host` up to the target, using the server's applier, and advances `host` to that
+// point. Run fails if it cannot reach the target, an entry needs more than `feature_level`, or a checksum of the writes
+// differs. kUnavailable means that the archive is intact, but ends before the target.
 class Replayer {
  public:
   Replayer(const Reader& archive, const Target& target, uint64_t feature_level,
@@ -116,6 +116,9 @@ class Replayer {
     }
     if (last) KIWI_RETURN_IF_ERROR(SkipFromTarget(commands ? commands->records : ""));
     if (commands && target_.unix_ms && UnixMs(commands->envelope.time) >= *target_.unix_ms) {
+      // A cluster's clock starts with its first write, so a backup from before that has no time to compare.
+      if (host_.clock == raft::EntryTime())
+        return {StatusCode::kNotFound, "the archive has no write from before that point"};
       reached_ = true;
       RunClockTo(*target_.unix_ms - commands->envelope.time.unix_offset_ms);
       return {};
@@ -199,7 +202,8 @@ Result<Image> Image::Load(const RestoreSource& source, const Keys& keys, uint64_
   raft::EntryTime& time = image.host_.clock;
   image.unix_ms_ = UnixMs(time);
   if (source.keep_ttl) {
-    // A start advances the replicated clock to the wall clock minus this offset.
+    // At startup, the replicated clock jumps to the wall clock minus this offset. Choose the offset so that it stays
+    // put.
     time.unix_offset_ms = clock->WallMs() - time.now_ms;
     image.name_ += " keep-ttl";
   }
@@ -253,7 +257,8 @@ keyspace::Db Image::db(int index) const {
 
 void Image::DropSlots(FunctionRef<bool(uint16_t slot)> drops) {
   for (int index = 0; index < keyspace_->databases(); ++index) {
-    keyspace::Db db(*keyspace_, index, {.log_index = host_.meta.index});  // No key has expired yet.
+    // Leave the clock at 0, so that expired keys are visited too.
+    keyspace::Db db(*keyspace_, index, {.log_index = host_.meta.index});
     for (uint16_t slot = 0; slot < kSlotCount; ++slot) {
       if (!drops(slot)) continue;
       std::vector<std::string> keys;
@@ -275,7 +280,7 @@ void Image::ForgetShard() {
 void Image::MakeClone() {
   DropSlots([this](uint16_t slot) { return keyspace_->slots().hides(slot); });
   ForgetShard();
-  // Derive the generation from the data, so that nodes can tell whether they have restored the same data.
+  // Derive Membership::generation from the data's name, so that nodes which restored the same data get the same value.
   host_.meta.membership.cluster_id = 0;
   host_.meta.membership.generation = Checksum64(name_);
 }

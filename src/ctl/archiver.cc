@@ -12,7 +12,7 @@
 #include <utility>
 #include <vector>
 
-#include "backup/writer.h"
+#include "backup/archive_writer.h"
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/numbers.h"
@@ -41,7 +41,7 @@ class ArchiveSource {
   ArchiveSource(const ClusterClientOptions& options, Clock* clock)
       : given_(options), known_(options), clock_(clock) {}
 
-  // Returns the options with the addresses of all members that the last leader has named.
+  // Returns the client options, extended by the addresses of all members that the last leader has listed.
   const ClusterClientOptions& cluster() const { return known_; }
   bool connected() const { return leader_ != nullptr; }
   void Disconnect() { leader_.reset(); }
@@ -62,7 +62,7 @@ class ArchiveSource {
 
 constexpr int64_t kMemberConnectMs = 2000;
 
-// Turns an error of the server into a Status.
+// Sends the command and returns its reply. An error reply is converted into a Status.
 Result<Value> AskArchiveSource(Client& client, const std::vector<std::string>& command) {
   KIWI_ASSIGN_OR_RETURN(Value reply, client.Command(command));
   if (!reply.error) return reply;
@@ -94,7 +94,8 @@ Result<Value> ArchiveSource::Fetch(uint64_t generation, uint64_t index) {
   Result<Value> reply = AskArchiveSource(*leader_, command);
   if (!reply.ok() || (*reply)["leads"].number() == 0) leader_.reset();
   if (!reply.ok() || (*reply)["compacted"].number() == 0) return reply;
-  // The leader may have caught up by a snapshot, or have compacted earlier than the others.
+  // The leader no longer has the entries, but another member may: the leader may have caught up by a snapshot, or have
+  // compacted its log earlier.
   for (const Address& node : known_.nodes) {
     const auto member = Client::Connect(node, known_.connect, kMemberConnectMs);
     if (!member.ok()) continue;
@@ -139,7 +140,7 @@ class ArchiveMarker {
   std::map<std::string, Link> links_;  // By address. Used only by the thread.
 
   Mutex mu_;
-  Mark mark_ KIWI_GUARDED_BY(mu_);  // Without nodes once the thread has taken it.
+  Mark mark_ KIWI_GUARDED_BY(mu_);  // `nodes` is empty if no mark is pending.
   ServiceThread thread_;            // Comes last, because it uses the other fields.
 };
 
@@ -173,7 +174,7 @@ void ArchiveMarker::Run() {
   }
 }
 
-// A member that misses a mark shows a growing lag, so failures need no report of their own.
+// Sends the mark to one member. Failures are ignored, because the member's growing archive lag reveals them.
 void ArchiveMarker::Send(const Address& node, const Mark& mark) {
   Link& link = links_[node.ToString()];
   const int64_t now_ns = clock_->MonotonicNs();
@@ -241,7 +242,7 @@ class Archiver {
       KIWI_ASSIGN_OR_RETURN(const bool more, Poll());
       KIWI_RETURN_IF_ERROR(FinishBackup());
       if (source_.connected() && BackupDue()) BeginBackup();
-      // Without the leader's stamp, it is unknown whether a backup is due.
+      // Do not finish before stamp_ has arrived from the leader, because BackupDue needs it to decide.
       if (options_.once && source_.connected() && !stamp_.empty() &&
           manifest_.last_index >= once_goal_ && !backup_.valid()) {
         Print(fmt::format("archived index={}\n", manifest_.last_index),
@@ -254,7 +255,7 @@ class Archiver {
   }
 
  private:
-  // Stores the next frame. Returns true if more committed entries wait.
+  // Fetches the next frame of log entries and appends it to the archive. Returns true if more committed entries remain.
   Result<bool> Poll() {
     if (!source_.connected()) {
       const Result<Value> status = source_.Connect();
@@ -327,7 +328,8 @@ class Archiver {
     if (backup_.valid() || stamp_.empty() || clock_->MonotonicNs() < retry_ns_) return false;
     if (!manifest_.Restorable()) return true;
     if (options_.once && took_backup_) return false;
-    // After an upgrade or a rotation, a restore should need neither the old build nor the old key.
+    // The stamp changes with an upgrade or a key rotation. Take a new backup then, so that a restore needs neither the
+    // old build nor the old key.
     const backup::Backup& last = manifest_.backups.back();
     return last.stamp != stamp_ ||
            std::abs(clock_->WallMs() - last.unix_ms) >= options_.backup_every_s * 1000;

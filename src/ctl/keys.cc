@@ -10,7 +10,7 @@
 #include <set>
 #include <utility>
 
-#include "backup/reader.h"
+#include "backup/archive_reader.h"
 #include "ctl/backup.h"
 #include "ctl/member.h"
 #include "ctl/offline/stored_data.h"
@@ -78,7 +78,7 @@ Result<std::string> KeysToAdd(const KeyOptions& options, const KeyFile& file) {
 Result<KeyIds> KeysToRetire(const KeyOptions& options, const KeyFile& file) {
   KeyIds ids = file.ids();
   for (const std::string& name : options.names) {
-    // Any node starts to use the first key when it restarts, whatever it reports now.
+    // Never retire the first key: each node encrypts with it after a restart, whichever key it reports now.
     if (name == KeyName(ids.front()))
       return RefuseKeyEdit("the key " + name +
                            " encrypts new data: add another one, and rotate first");

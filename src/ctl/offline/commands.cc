@@ -16,7 +16,7 @@
 #include <vector>
 
 #include "acl/users.h"
-#include "backup/reader.h"
+#include "backup/archive_reader.h"
 #include "backup/target.h"
 #include "base/function_ref.h"
 #include "base/hash.h"
@@ -48,7 +48,7 @@ namespace kiwi::ctl {
 
 namespace {
 
-// The views point into the entry.
+// One command in the Raft log. `user` and `args` point into the bytes of the log entry.
 struct LoggedCommand {
   raft::RecordPosition position;  // Shared by the commands of a transaction.
   raft::Term term = 0;
@@ -91,7 +91,7 @@ Status VisitCommands(const raft::Entry& entry, FunctionRef<Status(const LoggedCo
   command.feature_level = envelope.feature_level;
 
   raft::RecordReader reader;
-  size_t unguarded_bytes = 0;  // Bytes of the entry after the last guard's records.
+  size_t unguarded_bytes = 0;  // Bytes left after the records of the current user.
   while (reader.Next(&in)) {
     if (reader.kind() == raft::RecordKind::kGuard) {
       command.user = reader.guard().user;
@@ -106,7 +106,7 @@ Status VisitCommands(const raft::Entry& entry, FunctionRef<Status(const LoggedCo
 }
 
 std::vector<std::string_view> WithoutSecrets(raft::ArgSpan args) {
-  // The rules and records of users hold the hashes of their passwords.
+  // The logged commands that change ACL users contain password hashes, so hide all but their first argument.
   if (args[0].starts_with(acl::kUsersCommandPrefix) && args[0] != acl::kDeleteUsersCommand &&
       args.size() > 2) {
     return {args[0], args[1], "(redacted)"};
@@ -192,7 +192,8 @@ class Faults {
   std::string lines_;
 };
 
-// Returns the last entry that the checkpoint contains, or nothing if it is damaged.
+// Inspects a checkpoint, prints its summary, and adds any damage to `faults`. Returns the metadata of its last entry,
+// or nullopt if it cannot be read.
 std::optional<raft::SnapshotMeta> CheckCheckpoint(const OfflineSource& source,
                                                   const std::string& path, Faults* faults,
                                                   storage::FileOwner owner = {}) {
@@ -389,7 +390,8 @@ class LogPrinter {
     return printer;
   }
 
-  // Returns true with a text filter. The caller must then call AddPrograms and pass all entries after the checkpoint.
+  // Returns true if the filter has --match. The caller must then call AddPrograms and pass all entries after the
+  // checkpoint, so that the search knows every script.
   bool searches() const { return search_.has_value(); }
   Status AddPrograms(const std::string& path, const backup::Keys& keys) {
     KIWI_ASSIGN_OR_RETURN(const StoredCheckpoint checkpoint, OpenCheckpoint(path, keys));
@@ -526,7 +528,7 @@ class Rebuild {
     });
   }
 
-  // Writes the checkpoint, which records what was left out.
+  // Writes the new checkpoint. The list of dropped keys is stored in it as kSalvageRecord.
   Status Save() {
     if (!left_out_.empty()) RecordLeftOut();
     applier_.BeginCheckpoint(meta_, MayBlock::kYes);
@@ -610,7 +612,7 @@ Status Salvage(const OfflineSource& source, bool drop_unloadable_keys, const std
                         RebuildSource(source, drop_unloadable_keys, files.get()));
   KIWI_ASSIGN_OR_RETURN(CheckpointReport report, InspectCheckpoint(rebuilt, source.keys));
   if (!report.unloadable.empty() && drop_unloadable_keys) {
-    // The commands in the log have made these keys unloadable.
+    // Replaying the log has produced more unloadable keys, so rebuild once more to drop them.
     KIWI_ASSIGN_OR_RETURN(const std::string more,
                           RebuildSource({.path = rebuilt, .log_dir = {}, .keys = source.keys},
                                         /*drop_unloadable_keys=*/true, files.get()));

@@ -476,3 +476,11 @@ def test_the_archive_never_runs_ahead_of_the_disks(size, archive):
         wait_until("the cluster serves", lambda: survivors[0].ask("SET", "later", 1) == "OK")
         assert survivors[0].command("GET", "archived") == b"1"
         catch_up(survivors[0], archive)
+
+
+def test_a_time_before_the_first_write_is_refused(start_cluster, archive):
+    cluster = start_cluster(STEADY | NO_CHECKS)
+    catch_up(cluster.leader(), archive)
+    ok(cluster.leader().command("SET", "k", 1))
+    catch_up(cluster.leader(), archive)
+    assert "no write from before" in refusal(archive, {"until-time": "2001-01-01T00:00:00Z"})

@@ -1,4 +1,4 @@
-#include "backup/writer.h"
+#include "backup/archive_writer.h"
 
 #include <spdlog/fmt/fmt.h>
 
@@ -13,7 +13,7 @@
 namespace kiwi::backup {
 namespace {
 
-constexpr uint64_t kLogFileBytes = 64 << 20;  // A file of this size takes no further frame.
+constexpr uint64_t kLogFileBytes = 64 << 20;  // A new log file is begun beyond this size.
 constexpr char kNewBackupName[] = "backup.new";
 
 bool Continues(const FrameHead& head, const Manifest& manifest) {
@@ -51,7 +51,7 @@ Status Writer::Follow(const raft::Membership& group) {
     log_.reset();
     std::string to = fmt::format("{}/{}{}", dir_, kEarlierPrefix,
                                  identity::GenerationNumber(manifest_.generation));
-    // Two independent recoveries can produce the same generation number.
+    // Use another folder if this one is taken: two independent recoveries can produce the same generation number.
     if (const auto taken = ReadManifest(to);
         taken.ok() && taken->generation != manifest_.generation)
       to += "-" + std::to_string(manifest_.generation);
@@ -113,14 +113,14 @@ std::string Writer::NewBackupPath() const { return dir_ + "/" + kNewBackupName; 
 Status Writer::AddBackup(const Backup& backup) {
   KIWI_RETURN_IF_ERROR(StorePosition());
   KIWI_RETURN_IF_ERROR(files_->Replace(kNewBackupName, backup.FileName()));
-  log_.reset();  // Retention removes whole files.
+  log_.reset();  // Begin a new log file, because ExpireBefore removes only whole files.
   manifest_.backups.push_back(backup);
   return WriteManifest(dir_, manifest_);
 }
 
 Status Writer::ExpireBefore(int64_t unix_ms) {
   std::vector<Backup>& backups = manifest_.backups;
-  // The search begins at the end, so that a backup with a time in the future does not stop retention.
+  // Search from the newest backup, so that an old one with a wrong time in the future does not block expiry.
   size_t expired = backups.empty() ? 0 : backups.size() - 1;
   while (expired > 0 && backups[expired].unix_ms > unix_ms) --expired;
   if (expired > 0) {

@@ -1,4 +1,4 @@
-#include "backup/reader.h"
+#include "backup/archive_reader.h"
 
 #include <spdlog/fmt/fmt.h>
 

@@ -21,9 +21,9 @@ class Writer {
 
   const Manifest& manifest() const { return manifest_; }
 
-  // Binds the archive to `group` if necessary. The files of an earlier generation move to a subfolder; the next
-  // call completes a move that a crash has interrupted. Returns kConfig for another cluster or shard, and kBusy for a
-  // generation that has ended.
+  // Makes this the archive of the cluster with membership `group`. If a recovery has changed Membership::generation,
+  // the existing files move to a subfolder; the next call completes a move that a crash has interrupted. Returns
+  // kConfig for another cluster or shard, and kBusy if `group` has an older generation than the archive.
   Status Follow(const raft::Membership& group);
   // Lets the next frame begin after `index`. Call this for a new archive, and to leave a gap.
   // The position is stored only with the next frame or backup, because a power cut may still undo entry `index`.
@@ -39,7 +39,7 @@ class Writer {
 
  private:
   explicit Writer(std::string dir) : dir_(std::move(dir)) {}
-  // Stores what ContinueAt has set, so that a new archive has its manifest before its first file.
+  // Stores the position that ContinueAt has set, so that a new archive has its manifest before its first file.
   Status StorePosition();
   Status BeginLogFile();
   Status RemoveUnlistedFiles();
@@ -48,7 +48,8 @@ class Writer {
   std::unique_ptr<storage::Files> files_;
   std::unique_ptr<storage::DirectoryLock> lock_;
   Manifest manifest_;
-  // The open log file, or null if the next frame begins a new file. Null at first, so no frame follows a torn write.
+  // The open log file, or null if the next frame begins a new file. A new Writer never appends to an existing file,
+  // which may end in a torn write.
   std::unique_ptr<storage::FileWriter> log_;
 };
 

@@ -1,5 +1,6 @@
-// Reads an archive as it was at one moment. It changes nothing and takes no lock, so an archiver may run meanwhile.
-// No class of this file is thread-safe. Errors name the file: kCorruption for damage, and kConfig for a missing key.
+// Reads an archive as its manifest described it at Reader::Open. Changes nothing and takes no lock, so an archiver may
+// run meanwhile. No class of this file is thread-safe. Errors name the file: kCorruption for damage, and kConfig for a
+// missing key.
 #pragma once
 
 #include <cstdint>
@@ -23,7 +24,7 @@ class Reader {
   const std::string& dir() const { return dir_; }
   const Manifest& manifest() const { return manifest_; }
   std::string PathOf(const Backup& backup) const { return dir_ + "/" + backup.FileName(); }
-  // Reads the first block of the backup, and checks that it is the one that the manifest lists.
+  // Returns the Raft metadata in the backup's first block, after checking them against the manifest.
   Result<datadir::CheckpointHost> ReadHost(const Backup& backup) const;
   // Visits the stored entries from `first` to `last` until `visit` returns an error. It skips gaps.
   Status ForEachEntry(raft::LogIndex first, raft::LogIndex last,
@@ -53,7 +54,7 @@ class EntryCursor {
 
  private:
   Status OpenFile();
-  // Reads the next frame of the open file. It is decrypted only if it has the next entry.
+  // Reads the next frame of the open file. Decrypts it only if it contains the entry after index_..
   Status ReadFrame();
   Result<std::string> ReadBytes(uint64_t size);
 
@@ -63,7 +64,7 @@ class EntryCursor {
   LogFile log_;
   std::unique_ptr<storage::FileReader> file_;
   uint64_t offset_ = 0;
-  std::vector<raft::Entry> entries_;  // From the last frame.
+  std::vector<raft::Entry> entries_;  // The entries of the frame that was read last.
   size_t next_ = 0;
 };
 
