@@ -52,7 +52,7 @@ void Blob::Resize(size_t size, bool exact) {
   const size_t kept = std::min(size, size_);
   WillChange(kept, size_ - kept);  // the truncated part
   if (size > capacity_ || (exact && AllocationSize(size) < capacity_)) {
-    // Double up to a megabyte. Beyond that, add a megabyte and an eighth.
+    // Grow by the new size itself, but by no more than a megabyte plus an eighth of that size.
     size_t wanted = size;
     if (!exact) wanted += std::min(size, (size_t{1} << 20) + size / 8);
     capacity_ = AllocationSize(wanted);
@@ -94,8 +94,13 @@ Blob* Blob::Load(int home, ValueSource& in, FunctionRef<bool(std::string_view)> 
   uint64_t size = 0;
   if (!in.GetVarint(&size) || size == 0 || size > UINT32_MAX) return nullptr;
   auto blob = std::make_unique<Blob>(home);
-  blob->Resize(static_cast<size_t>(size), /*exact=*/true);
-  return in.CopyTo(blob->data_, blob->size_) && valid(blob->bytes()) ? blob.release() : nullptr;
+  // The size is only a claim, so memory grows with the bytes that have arrived. Large steps keep the copying small.
+  while (blob->size_ < size) {
+    const size_t loaded = blob->size_;
+    blob->Resize(std::min<size_t>(size, std::max(8 * loaded, size_t{1} << 20)), /*exact=*/true);
+    if (!in.CopyTo(blob->data_ + loaded, blob->size_ - loaded)) return nullptr;
+  }
+  return valid(blob->bytes()) ? blob.release() : nullptr;
 }
 
 }  // namespace kiwi::keyspace

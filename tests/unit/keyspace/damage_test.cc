@@ -6,6 +6,8 @@
 #include <utility>
 #include <vector>
 
+#include "base/coding.h"
+#include "keyspace/blob.h"
 #include "keyspace/checkpoint.h"
 #include "keyspace/checkpoint_file.h"
 #include "test_files.h"
@@ -143,6 +145,28 @@ TEST_F(Damage, ANewerFormatIsRefusedByName) {
   const Status status = CheckpointFile::Open(newer).status();
   EXPECT_EQ(status.code(), StatusCode::kSerialization);
   EXPECT_NE(status.message().find("format 9"), std::string_view::npos) << status.ToString();
+}
+
+std::unique_ptr<Blob> LoadBlob(uint64_t claimed_size, std::string_view bytes) {
+  std::string input;
+  PutVarint(&input, claimed_size);
+  input.append(bytes);
+  ValueSource in([&input](std::string* next) {
+    *next = std::exchange(input, {});
+    return !next->empty();
+  });
+  return std::unique_ptr<Blob>(Blob::Load(0, in, [](std::string_view) { return true; }));
+}
+
+TEST(BlobLoad, TakesAllBytesOrNone) {
+  std::string bytes(9'000'001, '\0');  // The blob grows twice.
+  Random random(8);
+  for (char& c : bytes) c = static_cast<char>(random.Next());
+  const std::unique_ptr<Blob> blob = LoadBlob(bytes.size(), bytes);
+  ASSERT_NE(blob, nullptr);
+  EXPECT_TRUE(blob->bytes() == bytes);
+  EXPECT_EQ(LoadBlob(bytes.size() + 1, bytes), nullptr);
+  EXPECT_EQ(LoadBlob(UINT32_MAX, bytes), nullptr);
 }
 
 }  // namespace
