@@ -8,10 +8,10 @@
 //     static auto Fields(auto& a) { return std::tie(a.host, a.port); }
 //   };
 //
-// A new field goes to the end of the list. Older builds skip it, and newer ones keep its default if it is
-// missing. A struct with a method `bool Valid() const` decodes only if that returns true. An enumeration
-// decodes to any value of its underlying type. A new alternative goes to the end of its variant, and does not
-// decode in older builds. A decoded string_view points into the input.
+// To extend a struct, add the field at the end of its list. Older builds skip the field, and newer ones keep its
+// default if it is missing. To extend a variant, add the alternative at the end; older builds cannot decode it. A
+// struct with a method `bool Valid() const` decodes only if that returns true. An enumeration decodes to any value
+// of its underlying type. A decoded string_view points into the input.
 #pragma once
 
 #include <optional>
@@ -51,6 +51,20 @@ void Put(std::string* out, const T& value) {
   }
 }
 
+template <typename T>
+bool Get(std::string_view* in, T* value);
+
+// Reads the next field of a struct. A missing field keeps its default, which must be valid like any other value.
+template <typename T>
+bool GetField(std::string_view* in, T* field) {
+  if (!in->empty()) return Get(in, field);
+  if constexpr (requires { T::Fields(*field); }) {
+    std::string_view no_fields("\0", 1);
+    return Get(&no_fields, field);
+  }
+  return true;
+}
+
 // Reads a value from the start of `*in` into a default-constructed `*value`. Returns false if it is malformed.
 template <typename T>
 bool Get(std::string_view* in, T* value) {
@@ -69,9 +83,7 @@ bool Get(std::string_view* in, T* value) {
     *value = bytes;
     return true;
   } else if constexpr (requires { T::Fields(*value); }) {
-    const auto get_all = [&](auto&... field) {
-      return ((bytes.empty() || Get(&bytes, &field)) && ...);
-    };
+    const auto get_all = [&](auto&... field) { return (GetField(&bytes, &field) && ...); };
     if (!GetLengthPrefixed(in, &bytes) || !std::apply(get_all, T::Fields(*value))) return false;
     if constexpr (requires { value->Valid(); }) return value->Valid();
     return true;
