@@ -196,6 +196,14 @@ def test_a_node_frees_the_log_that_fills_its_disk(backend):
         wait_until("writes are taken again", lambda: node.ask("SET", "small", 1) == "OK")
 
 
+@pytest.mark.parametrize("backend", ["rocksdb", "leveldb"])
+def test_a_backend_preallocates_nothing_that_the_reserve_would_have_to_cover(backend):
+    node = lone_node({"storage.backend": backend})
+    assert node.command("SET", "k", 1) == node.command("SAVE") == "OK"
+    node.kill()
+    assert sum(file.stat().st_blocks * 512 for file in node.disk.inside().rglob("*")) < 1 << 20
+
+
 @pytest.mark.parametrize("backend", BACKENDS)
 @pytest.mark.parametrize("restart", [False, True])
 def test_deleting_keys_frees_a_disk_that_they_fill(backend, restart):
