@@ -5,6 +5,8 @@ import itertools
 import math
 import os
 import shutil
+import signal
+import subprocess
 
 import pytest
 
@@ -15,7 +17,9 @@ from power.plugin import PROPERTY
 from power.scenarios import SCENARIOS, Steady, Valkey, await_reply
 from power.states import MODELS
 from testing.keys import new_key, write_keys
+from testing.resp import RespError, encode
 from testing.server import LOG_ENGINES, REPORT_UNKNOWN, Server, Supervisor
+from testing.wait import wait_until
 
 DISKS = (STRICT, *IMAGES)
 # The strict disk allows more states than any real file system, so it gets half of the cuts.
@@ -95,6 +99,55 @@ def test_control_valkey_loses_writes_with_a_sync_each_second(machine):
 def test_control_valkey_loses_nothing_with_a_sync_for_each_write(machine):
     """Valkey refuses a file with torn writes, so the models keep no unsynced data."""
     play(machine, Valkey, {"appendfsync": "always"}, 10, ["synced", "names"])
+
+
+# Stops the process within its next sync of the log, once the file KIWI_STOP_FILE exists. A write with O_DSYNC is split
+# into the kernel's two steps.
+STOP_AT_SYNC = """
+#define _GNU_SOURCE
+#include <fcntl.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+int fdatasync(int fd) {
+  if (unlink(getenv("KIWI_STOP_FILE")) == 0) raise(SIGSTOP);
+  return syscall(SYS_fdatasync, fd);
+}
+ssize_t pwrite64(int fd, const void* bytes, size_t size, off_t offset) {
+  if (!(fcntl(fd, F_GETFL) & O_DSYNC)) return syscall(SYS_pwrite64, fd, bytes, size, offset);
+  char path[32];
+  sprintf(path, "/proc/self/fd/%d", fd);
+  const int plain = open(path, O_RDWR | O_DIRECT);
+  const ssize_t written = syscall(SYS_pwrite64, plain, bytes, size, offset);
+  close(plain);
+  return fdatasync(fd) == 0 ? written : -1;
+}
+"""
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("disk", ["ext4"])
+@pytest.mark.parametrize("engine", LOG_ENGINES)
+def test_a_write_that_an_aborted_journal_may_drop_is_not_acknowledged(machine, engine, tmp_path):
+    """Another file's failed sync aborts the journal, and ext4 then reports success for the sync of the log."""
+    library, stop_file = tmp_path / "stop_at_sync.so", tmp_path / "stop"
+    subprocess.run(["cc", "-shared", "-fPIC", "-xc", "-", "-o", library], input=STOP_AT_SYNC, text=True, check=True)
+    with machine.recording():
+        node = Server({"storage.backend": engine} | REPORT_UNKNOWN, folder=machine.root / "data")
+        node.start(command=["env", f"LD_PRELOAD={library}", f"KIWI_STOP_FILE={stop_file}", *node.command_line()])
+        await_reply(node, "SET", "kept", 1)
+        machine.settle()
+        with node.client() as client, open(machine.root / "other", "wb") as other:
+            stop_file.touch()
+            client.send(encode("SET", "dropped", 1))
+            wait_until("the node stops", lambda: os.waitid(os.P_PID, node.process.pid, os.WSTOPPED | os.WNOHANG))
+            machine.order("fail", 1)
+            with pytest.raises(OSError):
+                os.fsync(other.fileno())
+            node.process.send_signal(signal.SIGCONT)
+            assert isinstance(client.read(), RespError)
 
 
 def fill(path, leave):

@@ -19,7 +19,7 @@ namespace {
 
 // Suffix of files that are being created.
 constexpr char kUnfinished[] = ".new";
-// A new file is synced piece by piece, so that it delays the log's own writes only briefly.
+// A new file is zeroed and synced in pieces of this size, so that it delays the log's own writes only briefly.
 constexpr size_t kFillBytes = size_t{1} << 20;
 
 Status RefusedAfterError(const std::string& path) {
@@ -41,7 +41,8 @@ bool WriteBlocks(int fd, uint64_t offset, std::string_view blocks) {
 
 class SystemBlockFile final : public BlockFile {
  public:
-  SystemBlockFile(std::string path, bool direct) : path_(std::move(path)), direct_(direct) {}
+  SystemBlockFile(std::string path, bool direct)
+      : path_(std::move(path)), folder_(ParentPath(path_)), direct_(direct) {}
 
   Status Open() {
     const int fd = open(path_.c_str(), O_RDWR | O_CLOEXEC | (direct_ ? O_DIRECT | O_DSYNC : 0));
@@ -60,7 +61,7 @@ class SystemBlockFile final : public BlockFile {
     const bool all_synced =
         cached_writes_.load(std::memory_order_relaxed) == synced_.load(std::memory_order_acquire);
     if (sync && direct_ && all_synced) {
-      return WriteBlocks(direct_fd_.get(), offset, blocks) ? Status() : Fail("write");
+      return WriteBlocks(direct_fd_.get(), offset, blocks) ? Confirm() : Fail("write");
     }
     if (cached_fd_.get() < 0) cached_fd_.Reset(open(path_.c_str(), O_RDWR | O_CLOEXEC));
     if (cached_fd_.get() < 0 || !WriteBlocks(cached_fd_.get(), offset, blocks))
@@ -71,14 +72,15 @@ class SystemBlockFile final : public BlockFile {
     return {};
   }
 
-  // The kernel reports a failed sync only once. The lock keeps a concurrent caller from mistaking
-  // its own sync for a success.
+  // Syncs are serialized, because the kernel reports a failure to only one fdatasync. A concurrent one would seem to
+  // succeed.
   Status Sync() override {
     MutexLock lock(sync_mu_);
     if (failed_.load(std::memory_order_acquire)) return RefusedAfterError(path_);
     const uint64_t writes = cached_writes_.load(std::memory_order_acquire);
     if (writes == synced_.load(std::memory_order_relaxed)) return {};
     if (fdatasync(cached_fd_.get()) != 0) return Fail("sync");
+    KIWI_RETURN_IF_ERROR(Confirm());
     synced_.store(writes, std::memory_order_release);
     return {};
   }
@@ -104,6 +106,13 @@ class SystemBlockFile final : public BlockFile {
     return status;
   }
 
+  // The first write to a reserved block depends on the file system's journal.
+  Status Confirm() {
+    Status status = ConfirmSync(folder_);
+    if (!status.ok()) failed_.store(true, std::memory_order_release);
+    return status;
+  }
+
   // Starts writeback early, so that the next sync has little left to do.
   void WriteBehind(uint64_t offset, uint64_t end) {
     begun_ = std::min(begun_, offset);  // The file may be rewritten from its start.
@@ -117,6 +126,7 @@ class SystemBlockFile final : public BlockFile {
   static constexpr uint64_t kWriteBehindBytes = 1 << 20;
 
   const std::string path_;
+  const std::string folder_;
   const bool direct_;
   Descriptor direct_fd_;
   // Buffered descriptor, for unsynced writes and for file systems without direct I/O. Opened on
@@ -130,7 +140,7 @@ class SystemBlockFile final : public BlockFile {
   Mutex sync_mu_;
 };
 
-// Removes the file unless it was finished.
+// A block file that is being created. The destructor removes it unless Rename has succeeded.
 class UnfinishedFile {
  public:
   explicit UnfinishedFile(const std::string& path)
@@ -255,7 +265,7 @@ class FaultBlockFile final : public BlockFile {
   const FaultInjectionFs::Handle handle_;
   const uint64_t size_;
   std::atomic<bool> failed_{false};
-  Mutex sync_mu_;  // a second caller must not miss the first one's failure
+  Mutex sync_mu_;  // Serializes Sync, so that no caller misses another's failure.
 };
 
 class FaultBlockFolder final : public BlockFolder {

@@ -64,7 +64,7 @@ bool IsNamed(int fd, const std::string& path) {
          opened.st_dev == named.st_dev && opened.st_ino == named.st_ino;
 }
 
-// Calls fsync or syncfs, and accepts a file system that has nothing to write.
+// Calls `sync` (fsync or syncfs) on the path. Succeeds if the file system is read-only or does not support the call.
 Status SyncIfWritable(const std::string& path, int (*sync)(int)) {
   const Descriptor fd(open(path.c_str(), O_RDONLY | O_CLOEXEC));
   const bool done = fd.get() >= 0 &&
@@ -208,13 +208,25 @@ Status CheckWritable(const std::string& directory) {
   return probe.Create();
 }
 
-Status SyncDirectory(const std::string& path) { return SyncPath(path, O_DIRECTORY); }
+Status SyncDirectory(const std::string& path) {
+  KIWI_RETURN_IF_ERROR(SyncPath(path, O_DIRECTORY));
+  return ConfirmSync(path);
+}
+
+// Removing an absent attribute changes nothing, but makes ext4 start a transaction, which fails after an abort.
+Status ConfirmSync(const std::string& directory) {
+  const bool failed =
+      removexattr(directory.c_str(), "user.kiwi.absent") != 0 && (errno == EIO || errno == EROFS);
+  if (!failed) return {};
+  return {StatusCode::kIo, "the file system of " + directory + " has failed"};
+}
 
 Status SyncForeignFile(const std::string& path) {
   if (!IsRegularFile(path)) return {};
   KIWI_RETURN_IF_ERROR(SyncIfWritable(path, fsync));
   for (const std::string& parent : {ParentPath(CanonicalPath(path)), ParentPath(path)}) {
-    // A directory with secrets may be searchable but not readable.
+    // A directory with secrets may be searchable but not readable. It cannot be opened then, so sync the whole file
+    // system.
     const bool readable = access(parent.c_str(), R_OK) == 0;
     KIWI_RETURN_IF_ERROR(readable ? SyncIfWritable(parent, fsync) : SyncIfWritable(path, syncfs));
   }
@@ -301,7 +313,7 @@ Status NewFile::CopyAccess(const std::string& model) {
   struct stat wanted{};
   if (stat(model.c_str(), &wanted) != 0) return errno == ENOENT ? Status() : failure();
   const Status owned = fchown(fd, wanted.st_uid, wanted.st_gid) == 0 ? Status() : failure();
-  // The rights of the old group must not pass to another one.
+  // If the group cannot be kept, drop the group permissions, so that they do not pass to another group.
   if (!owned.ok() && fchown(fd, static_cast<uid_t>(-1), wanted.st_gid) != 0) {
     return fchmod(fd, wanted.st_mode & (S_IRWXU | S_IRWXO)) == 0 ? owned : failure();
   }
@@ -316,8 +328,8 @@ Status NewFile::CopyAccess(const std::string& model) {
   return fchmod(fd, wanted.st_mode & ACCESSPERMS) == 0 ? owned : failure();
 }
 
-// The writer takes a shared lock, so that readers can take theirs (files.cc). An existing partial file is removed
-// instead of reused, because it may be a link, or another process may have it open.
+// Creates and locks the partial file. The lock is shared, because SystemReader (files.cc) takes a shared lock too. An
+// existing partial file is removed instead of reused, because it may be a link, or another process may have it open.
 Status NewFile::CreatePartial() {
   constexpr int kFlags = O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC;
   for (;;) {
@@ -346,7 +358,8 @@ Status NewFile::Commit() {
   if (replaces_) {
     if (rename(from, to) != 0) return WriteError("replace", path_);
   } else if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) != 0) {
-    // Some file systems lack hard links, and others lack RENAME_NOREPLACE.
+    // Fall back to link(2) on a file system without RENAME_NOREPLACE. It cannot be the default, because others lack
+    // hard links.
     if (errno == EEXIST || link(from, to) != 0) {
       return errno == EEXIST ? AlreadyExists(path_) : WriteError("create", path_);
     }

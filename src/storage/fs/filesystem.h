@@ -1,5 +1,5 @@
-// The operating system's files and directories, by path. No other folder creates, renames or removes
-// them by itself (utils/check.py), so the two rules of durability are written once:
+// The operating system's files and directories, by path. Code outside this folder must create, rename and remove them
+// through these functions (utils/check.py), so that two rules of durability are implemented only here:
 //
 //   - A function that changes a name has made the change durable when it returns.
 //   - A process may be killed between a change and its sync. Its successor sees the change although
@@ -46,7 +46,7 @@ Status WriteAll(int fd, std::string_view bytes, const std::string& path);
 // As dirname(3) and basename(3): the parent of "a" is ".", and trailing slashes do not count.
 std::string ParentPath(const std::string& path);
 std::string FileName(const std::string& path);
-// Also drops "." and redundant slashes. Keeps "..", whose meaning depends on links.
+// Makes the path absolute, and drops "." and redundant slashes. Keeps "..", whose meaning depends on symbolic links.
 std::string AbsolutePath(const std::string& path);
 // Resolves the links in the part of the path that exists. Returns `path` after an error.
 std::string CanonicalPath(const std::string& path);
@@ -55,7 +55,7 @@ std::string CanonicalPath(const std::string& path);
 
 // Returns false only if the name is known to be absent. A dangling link exists.
 bool Exists(const std::string& path);
-// These follow links, and return false after an error.
+// These three functions follow symbolic links, and return false after an error.
 bool IsDirectory(const std::string& path);
 bool IsRegularFile(const std::string& path);
 bool IsSameFile(const std::string& a, const std::string& b);
@@ -77,11 +77,15 @@ Result<DiskSpace> DiskSpaceOf(const std::string& path);
 Status CreateDirectories(const std::string& path);
 // Creates a private directory whose path is `prefix` and six random characters. Not durable.
 Result<std::string> CreateTemporaryDirectory(const std::string& prefix);
-// Creates the directory if needed, and then a temporary file in it, because permissions do not
-// reveal a read-only mount.
+// Checks that the directory is writable, and creates it if needed. Creates a temporary file in it, because permissions
+// do not reveal a read-only mount.
 Status CheckWritable(const std::string& directory);
 Status SyncDirectory(const std::string& path);
-// Makes the contents and the name of an operator's file durable. Tolerates pipes, symbolic links
+// Returns kIo if a change in `directory` may not be durable although its sync has succeeded. If ext4 aborts its journal
+// just before a sync, it drops new names, sizes and extents, and still reports success. Call this before a write is
+// acknowledged, unless SyncDirectory follows. Usually takes microseconds, but may wait for the journal.
+Status ConfirmSync(const std::string& directory);
+// Makes the contents and the name of a file durable that another program has written. Tolerates pipes, symbolic links
 // and read-only mounts.
 Status SyncForeignFile(const std::string& path);
 // Takes an exclusive flock on the directory, waiting if necessary. The lock is held until *lock is closed.
@@ -94,7 +98,7 @@ Status RemoveAll(const std::string& path);
 Status Move(const std::string& from, const std::string& to);
 // Gives a file, or all files below a directory, a second name by hard links.
 Status LinkAll(const std::string& from, const std::string& to);
-// Makes a copy that its owner can write to. Not durable.
+// Copies a file, and makes the copy writable for its owner. Not durable.
 Status CopyFile(const std::string& from, const std::string& to);
 
 // Suffix of a file or directory that is being written, or whose writer was interrupted.
@@ -121,7 +125,7 @@ class NewFile {
   Status CopyAccess(const std::string& model);
   Status Append(std::string_view bytes) { return WriteAll(fd_.get(), bytes, partial_); }
   Status Commit();
-  // The appended bytes can be read here until Commit.
+  // Returns the path at which the appended bytes can be read until Commit.
   const std::string& partial_path() const { return partial_; }
 
  private:
@@ -133,8 +137,8 @@ class NewFile {
   Descriptor fd_;  // The locked partial file, or -1.
 };
 
-// These write a whole NewFile, with IfExists::kFail and IfExists::kReplace. A replacement keeps the
-// access rights as far as it can.
+// Both write a whole file atomically, as a NewFile. CreateFile fails if it exists. ReplaceFile replaces it, and keeps
+// its access rights as far as possible.
 Status CreateFile(const std::string& path, std::string_view content);
 Status ReplaceFile(const std::string& path, std::string_view content);
 

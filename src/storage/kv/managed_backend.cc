@@ -7,6 +7,7 @@
 
 #include "base/check.h"
 #include "storage/fs/files.h"
+#include "storage/fs/filesystem.h"
 #include "storage/kv/wal_order.h"
 
 namespace kiwi::storage {
@@ -27,8 +28,8 @@ class ClosedIterator final : public Iterator {
   Status status() const override { return ClosedError(); }
 };
 
-// An empty snapshot. It keeps the backend closed while it exists, because an engine that is opened
-// later could not use it.
+// The snapshot that GetSnapshot returns while the engine is closed. Its View makes Resume() fail while it exists,
+// because a reopened engine could not use it.
 class ClosedSnapshot final : public Snapshot {
  public:
   explicit ClosedSnapshot(std::atomic<int>* views) : view_(views) {}
@@ -64,7 +65,8 @@ Result<std::unique_ptr<Backend>> ManagedBackend::Open(const EngineKind& kind,
 
 ManagedBackend::~ManagedBackend() {
   KIWI_CHECK(views_ == 0, "a backend outlives its snapshots and iterators");
-  // This write carries the last sync note (wal_order.h). Without it, damage would pass for a torn write.
+  // An empty write stores the last sync note (wal_order.h). Without it, damage to the last writes would pass for a torn
+  // write.
   if (options_.profile == Profile::kLog && failure_.ok() && engine_ && watch_->Check().ok()) {
     (void)engine_->Write({.sync = true}, kind_.new_batch().get());
   }
@@ -96,9 +98,11 @@ Status ManagedBackend::Write(const WriteOptions& options, WriteBatch* batch) {
   ReaderLock lock(gate_);
   if (!failure_.ok()) return failure_.Get();
   DiskEngine& engine = *engine_;  // Thread-safety analysis cannot see the lock in the lambda.
-  Status status = meter_.Measure(options.sync, batch->SizeBytes(),
-                                 [&] { return engine.Write(options, batch); });
-  // An invalid batch leaves the engine unchanged.
+  Status status = meter_.Measure(options.sync, batch->SizeBytes(), [&]() -> Status {
+    KIWI_RETURN_IF_ERROR(engine.Write(options, batch));
+    return options.sync ? ConfirmSync(options_.path) : Status();
+  });
+  // An invalid batch leaves the engine unchanged, so that error does not block later writes.
   return status.code() == StatusCode::kInvalidArgument ? status
                                                        : failure_.Record(std::move(status));
 }
@@ -107,7 +111,10 @@ Status ManagedBackend::Sync() {
   ReaderLock lock(gate_);
   if (!failure_.ok()) return failure_.Get();
   DiskEngine& engine = *engine_;
-  return failure_.Record(meter_.Measure(true, 0, [&engine] { return engine.Sync(); }));
+  return failure_.Record(meter_.Measure(true, 0, [&]() -> Status {
+    KIWI_RETURN_IF_ERROR(engine.Sync());
+    return ConfirmSync(options_.path);
+  }));
 }
 
 Status ManagedBackend::RecordCleanup(Status status) {
@@ -158,7 +165,7 @@ Status ManagedBackend::Resume() {
   if (views_ != 0) {
     return {StatusCode::kBusy, "cannot resume while iterators or snapshots are open"};
   }
-  // A folder that was re-created under this path would open as an empty database.
+  // Refuse if the folder was deleted or replaced, because the engine would open it as an empty database.
   KIWI_RETURN_IF_ERROR(watch_->Check().WithContext("cannot resume"));
   const bool full = engine_ && failure_.Get().code() == StatusCode::kNoSpace;
   KIWI_RETURN_IF_ERROR(ProveRoomToOpen(DiskFiles(options_.path, options_.fault_fs),
