@@ -151,8 +151,8 @@ uint64_t Stats::SinceStart(Counter counter) const {
 }
 
 Stats::Sums Stats::SumSinceReset() const {
+  MutexLock lock(mu_);  // Locked first, so that the baseline is never newer than the sums.
   Sums sums = Sum();
-  MutexLock lock(mu_);
   if (baseline_ != nullptr) sums.Subtract(*baseline_);
   return sums;
 }

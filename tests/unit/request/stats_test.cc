@@ -2,6 +2,8 @@
 
 #include <gtest/gtest.h>
 
+#include <algorithm>
+#include <atomic>
 #include <thread>
 #include <vector>
 
@@ -56,6 +58,25 @@ TEST(StatsTest, CountsCallThatEndsAfterReset) {
   EXPECT_EQ(commands[0].command_id, kSet);
   ASSERT_EQ(stats.Histograms().size(), 1u);
   EXPECT_EQ(stats.Histograms()[0].calls, 1u);
+}
+
+TEST(StatsTest, ConcurrentResetNeverMakesCountsNegative) {
+  constexpr uint64_t kResets = 5000;
+  Stats stats(2);
+  std::atomic<bool> done = false;
+  std::thread resetter([&] {
+    for (uint64_t i = 0; i < kResets; ++i) {
+      stats.Local().Record(kGet, 100);
+      stats.Reset();
+    }
+    done = true;
+  });
+  uint64_t most = 0;
+  while (!done) {
+    for (const CommandStats& command : stats.Commands()) most = std::max(most, command.calls);
+  }
+  resetter.join();
+  EXPECT_LE(most, kResets);
 }
 
 TEST(StatsTest, HistogramsAreCumulativeAtPowersOfTwo) {
