@@ -14,7 +14,7 @@ namespace kiwi::raft {
 void CheckpointPacer::Update(uint64_t saved_bytes, uint64_t log_bytes) {
   saved_bytes_ = saved_bytes;
   log_bytes_ = log_bytes;
-  // The previous checkpoint's compaction may run after this checkpoint has begun.
+  // If the previous checkpoint's compaction has shrunk the log meanwhile, measure growth from the smaller size.
   log_bytes_begin_ = std::min(log_bytes_begin_, log_bytes);
 }
 
@@ -35,7 +35,8 @@ double CheckpointPacer::progress() const {
   return static_cast<double>(saved_bytes_) / static_cast<double>(state_bytes_);
 }
 
-// The growth during this checkpoint stays in the log, so half of the capacity is left for the next one.
+// Returns how much the log may grow during this checkpoint. That growth stays in the log afterwards, so it is limited
+// to half of the capacity, which leaves room for the next checkpoint.
 double CheckpointPacer::headroom() const {
   const uint64_t free_bytes = log_bytes_max_ - std::min(log_bytes_begin_, log_bytes_max_);
   return static_cast<double>(std::min(free_bytes, log_bytes_max_ / 2));
@@ -47,7 +48,7 @@ namespace {
 
 // After a failed checkpoint, the next one waits this many times its duration.
 constexpr int64_t kBackoffFactor = 10;
-// The log may hold this many times the bytes that make a checkpoint due, however small log_max_bytes is.
+// The log's size limit is at least this many times the growth that makes a checkpoint due, whatever log_max_bytes says.
 constexpr uint64_t kLogPerCheckpoint = 4;
 constexpr auto kAwaitTimeout = std::chrono::milliseconds(100);
 
@@ -65,7 +66,7 @@ Status CheckpointScheduler::Start(Callbacks callbacks) {
 
 void CheckpointScheduler::Stop() {
   if (stopping_.exchange(true) || !thread_.joinable()) return;
-  // The log still holds everything that the checkpoint would contain.
+  // Cancelling loses nothing, because the log still holds every entry since the last checkpoint.
   machine_->CancelCheckpoint();
   {
     MutexLock lock(mu_);
@@ -79,18 +80,20 @@ void CheckpointScheduler::SetPolicy(const CheckpointPolicy& policy) {
   policy_ = policy;
   due_bytes_ = 0;
   UpdateThresholds();
-  // The log may retain old entries for a peer, which only another checkpoint releases.
+  // A lower limit may leave the log nearly full of entries that were kept for a peer. Only a checkpoint removes them.
   if (log_crowded()) requested_ = true;
 }
 
-// A checkpoint writes the whole state, so the log must first grow by a share of its size. The threshold depends on
-// the node's id, so that members write their checkpoints at different times.
+// Computes the log growth that makes a checkpoint due, and the log's size limit. A checkpoint writes the whole state,
+// so the threshold grows with the state. It also varies with the node id, so that members checkpoint at different
+// times.
 void CheckpointScheduler::UpdateThresholds() {
   uint64_t due =
       std::max(policy_.growth_bytes, machine_->StateBytes() / 100 * policy_.growth_percent);
   due = std::min(due, kUnlimited / (2 * kLogPerCheckpoint));
   due += due / 16 * (options_.core.id % 4);
-  // Lower the limit one checkpoint after the state shrinks, or the log would suddenly be full.
+  // Include the previous threshold, so that the limit falls one checkpoint late. Otherwise a shrinking state could make
+  // the log full at once.
   log_bytes_max_.store(
       std::max(policy_.log_max_bytes, kLogPerCheckpoint * std::max(due, due_bytes_)));
   due_bytes_ = due;
@@ -107,9 +110,9 @@ bool CheckpointScheduler::Due(const Growth& growth, LogIndex applied) {
   if (begun_ != done_) return false;
   const bool grown = LogHasGrown(growth);
   if (requested_) return true;
-  // The last checkpoint may have begun too early to shorten a crowded log enough.
+  // A nearly full log or disk needs a checkpoint regardless of growth, if entries were applied since the last one.
   const bool crowded = (log_crowded() || disk_full()) && applied > index_;
-  // Wait for a large value to arrive completely, or two checkpoints would write its first part.
+  // While the log has room, wait until a large value has arrived whole, or two checkpoints would write its first part.
   const bool worth_it = log_bytes_.load() > log_bytes_max() / 2 || !machine_->Receiving();
   return (crowded || (grown && worth_it)) &&
          retry_ns_ == 0;  // After a failure, RetryFailed decides.
@@ -117,7 +120,7 @@ bool CheckpointScheduler::Due(const Growth& growth, LogIndex applied) {
 
 bool CheckpointScheduler::Begin(const SnapshotMeta& meta, MayBlock may_block) {
   if (may_block == MayBlock::kNo) {
-    // The lock makes a concurrent Request return the right number, whether this checkpoint begins or not.
+    // Hold mu_ across BeginCheckpoint, which may decline, so that a concurrent Request returns the right number.
     MutexLock lock(mu_);
     if (!machine_->BeginCheckpoint(meta, may_block)) return false;
     Count();
@@ -164,6 +167,7 @@ std::optional<Status> CheckpointScheduler::Await(uint64_t number,
 CheckpointScheduler::Stats CheckpointScheduler::stats() const {
   MutexLock lock(mu_);
   return {.done = done_,
+          .succeeded = succeeded_,
           .running = begun_ != done_,
           .ok = !IsFailure(status_),
           .last_unix_ms = unix_ms_};
@@ -231,6 +235,7 @@ void CheckpointScheduler::Done(LogIndex index, const Status& status, int64_t dur
   if (status.ok()) {
     index_ = index;
     unix_ms_ = clock_->WallMs();
+    ++succeeded_;
   }
   ++done_;
   changed_.NotifyAll();

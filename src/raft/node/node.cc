@@ -78,16 +78,16 @@ Status Node::Start() {
   return fetcher_.Start([this] { driver_.Update([](Core& core) { core.OnEntriesFetched(); }); });
 }
 
-// Returns once this node leads and has applied its log, or as soon as it is not the only voter or
-// needs an operator. On a full disk it returns once reads can be served; the node leads when there
-// is space again.
+// On a sole voter, waits until the node leads and has applied its log. Returns early if there are other voters, or if
+// the node needs an operator. On a full disk, returns once reads can be served; the node leads when there is space
+// again.
 Status Node::ServeAlone() {
   const LogIndex replay_from = applied_index();
   for (;;) {
     bool alone = false;
     LogIndex last_index = 0;
     driver_.Inspect([&](const Core& core, const Membership&) {
-      // A node under repair may have received a snapshot from when it was the only voter.
+      // A node that is recovering lost entries may only seem to be alone: its snapshot may predate the other voters.
       alone = core.votes_alone() && !core.log_maybe_truncated();
       last_index = core.last_index();
     });
@@ -215,14 +215,14 @@ NodeStatus Node::GetStatus() const {
   status.proposals_waiting = proposer_.queue().size();
   status.forwarded_bytes = proposer_.forwarded_bytes();
   const CheckpointScheduler::Stats checkpoints = checkpoints_.stats();
-  status.checkpoints = checkpoints.done;
+  status.checkpoints = checkpoints.succeeded;
   status.checkpoint_running = checkpoints.running;
   status.checkpoint_ok = checkpoints.ok;
   status.last_checkpoint_unix_ms = checkpoints.last_unix_ms;
   return status;
 }
 
-// --- statistics ---
+// --- Statistics ---
 
 namespace {
 

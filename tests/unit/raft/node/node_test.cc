@@ -419,6 +419,7 @@ TEST_P(NodeTest, RetriesFailedCheckpointAndRefusesWritesWhileLogIsFull) {
   EXPECT_FALSE(node->GetStatus().checkpoint_ok);
   const int runs = machine_.runs;
   WaitUntil([&] { return machine_.runs > runs + 1; }, "it is tried again and again");
+  EXPECT_EQ(node->GetStatus().checkpoints, 0u);
 
   machine_.disk_full = false;
   WaitUntil([&] { return storage_.SizeBytes() < log_max_bytes_; }, "the log shrinks by itself");
