@@ -21,8 +21,8 @@ using identity::State;
 using identity::Ticket;
 
 constexpr int64_t kGreetingIntervalNs = 200 * kNsPerMs;
-// A blank node listens for kListenNs before it bootstraps. It remembers a caller for kCallerNs,
-// which is longer than a restart takes.
+// A blank node waits kListenNs for calls from an existing cluster before it bootstraps a new one. It remembers such a
+// caller for kCallerNs, which is longer than a restart takes.
 constexpr int64_t kListenNs = 500 * kNsPerMs;
 constexpr int64_t kCallerNs = 5000 * kNsPerMs;
 constexpr int64_t kFirstTicketNs = 3000 * kNsPerMs;
@@ -174,8 +174,8 @@ void IdentityService::Maintain() {
   UpdateGate(self);
   if (!remote_ || restarting_) return;
   if (!self.blank() && !AsksAgain(local_, self)) return Greet(self);
-  // Do not survey while a file is being staged: a hung peer would hold the admin thread, and delay
-  // each piece.
+  // Do not contact other nodes while a recovery uploads a file to this one: a hung peer would block the admin thread,
+  // which also stores each piece of the file.
   if (local_.clock->MonotonicNs() < staging_until_ns_ || entering_.exchange(true)) return;
   const bool posted = local_.cluster->admin().Post([this] {
     if (!restarting_) (void)Enter(OwnView());
@@ -200,7 +200,8 @@ void IdentityService::Greet(const NodeView& self) {
   }
 }
 
-// Runs on the transport's thread. If the admin thread's queue is full, the next greeting retries.
+// Reacts to another node's description of itself. Runs on the transport's thread, so disk work is posted to the admin
+// thread. If that thread's queue is full, the next Hello retries.
 void IdentityService::Meet(const NodeView& other) {
   const NodeView self = OwnView();
   if (identity::OfferedRecord(self, other) != nullptr) {
@@ -220,7 +221,7 @@ void IdentityService::OnCall(raft::CallMessage message, Reply reply) {
   if (!request) {
     return reply(EncodeIdentityReply(Status(StatusCode::kSerialization, "a request is malformed")));
   }
-  // Answer Hello inline, because two nodes' admin threads may be waiting for each other's views.
+  // Answer Hello on this thread, because two nodes' admin threads may each be waiting for the other's answer.
   if (std::holds_alternative<identity::Hello>(*request))
     return reply(EncodeIdentityReply(Serve(*request)));
   const bool posted = local_.cluster->admin().Post(
@@ -245,11 +246,11 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
   if (restarting_) return Restarting();
   if (const auto* const hello = std::get_if<identity::Hello>(&request)) {
     if (hello->from && remote_) Meet(*hello->from);
-    // Update the gate now: once the caller sees data in this view, it reports that the node serves clients.
+    // Start accepting clients before replying: a caller that sees data in this view reports that the node serves.
     NodeView view = View();
     if (!local_.gate->open()) UpdateGate(view);
     if (hello->whole_record && view.record) view.record = local_.engine->identity().ticket;
-    if (restarting_) return Restarting();  // The record may already be the next ticket.
+    if (restarting_) return Restarting();  // view.record may already be that of the next start.
     return Encode(view);
   }
   if (const auto* const ask = std::get_if<identity::Ask>(&request)) return Admit(ask->from);
@@ -304,8 +305,10 @@ Status IdentityService::TakeRecordOf(const Address& founder) {
   return {StatusCode::kBusy, founder.ToString() + " no longer offers its founding record"};
 }
 
-// Each Ask changes the leader's membership, so first check that this node could restart with the ticket.
+// Asks the leader to admit this node. That changes the membership, so first check that this node could restart.
 Status IdentityService::AskForTicket(NodeView self, const Address& leader) {
+  MutexLock lock(ask_mu_);
+  if (restarting_) return Restarting();
   KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
   self.peers.cluster_enabled = start.peers.cluster_enabled;
   self.peers.bootstrap = start.peers.bootstrap;
@@ -321,7 +324,7 @@ Status IdentityService::Found(const NodeView& self, std::span<const identity::Su
     if (!other.view || other.view->self != self.self) founders.push_back(other);
   }
   KIWI_ASSIGN_OR_RETURN(const Ticket record, identity::PlanFounding(founders, 0, 1, kEntropy));
-  // Clients of the cluster that was cloned may still be redirected to these addresses.
+  // Only an operator may found a clone: clients of the original cluster may still be redirected to these addresses.
   if (automatic && !record.staged.empty() && peers_.cluster_enabled)
     return Invalid("with cluster-enabled yes, a clone is not founded automatically");
   KIWI_LOG(kInfo, "founding a cluster cluster={} members={}", record.membership.cluster_id,
@@ -376,12 +379,11 @@ Status IdentityService::Take(const Ticket& ticket) {
   const datadir::Identity stored = local_.engine->identity();
   if (restarting_) return stored.ticket == ticket ? Status() : Restarting();
   if (identity::HasTaken(self, ticket)) return {};
-  // The next start carries out the ticket, so check against its options.
+  // The ticket makes this node a member only at its next start, so check it against that start's configuration.
   KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
   self.peers = start.peers;
   KIWI_RETURN_IF_ERROR(identity::CheckTicket(self, ticket));
-  // Key rotations do not reach a blank node, so the key that it read at start may be retired by
-  // now.
+  // Reload the encryption keys: rotations do not reach a blank node, so the key that it read at start may be retired.
   if (self.blank()) local_.engine->keys().Replace(*start.keys);
   const datadir::Identity next = datadir::IdentityFor(self, local_.engine->configured_id(), ticket);
   if (next.keeps_log() && !local_.engine->log_on_disk())
@@ -390,7 +392,7 @@ Status IdentityService::Take(const Ticket& ticket) {
            "taking a ticket, restarting as a member node={} cluster={} shard={} generation={}",
            next.node_id, ticket.membership.cluster_id, ticket.membership.shard,
            identity::GenerationNumber(ticket.membership.generation));
-  // The ticket may be stored even after an error, so restart in either case.
+  // SetIdentity may have stored the ticket even if it fails, so restart in either case.
   restarting_ = true;
   local_.Retire();
   UpdateGate(self);
@@ -440,7 +442,7 @@ Result<std::string> IdentityService::Admit(const NodeView& node) {
                                          std::to_string(cluster->set().size()) + " nodes");
   }
   raft::Membership membership = local_.node().membership();
-  membership.Put(self_);  // The record of a node that was alone may still lack its address.
+  membership.Put(self_);  // A leader that started alone may have no address in its record yet.
   const raft::Member* const known = FindAsker(membership, node);
   const bool running = known != nullptr && IsConnected(cluster->transport(), known->id);
   KIWI_ASSIGN_OR_RETURN(Ticket ticket,
@@ -454,7 +456,7 @@ Result<std::string> IdentityService::Admit(const NodeView& node) {
   return Encode(ticket);
 }
 
-// Adds the node that the ticket admits as a learner, and puts the committed membership into the ticket.
+// Adds the node that `ticket` admits to the cluster as a learner, and puts the committed membership into `ticket`.
 Status IdentityService::Commit(Ticket& ticket) {
   const raft::Member member = *ticket.membership.Find(ticket.seats.front().node);
   KIWI_RETURN_IF_ERROR(local_.cluster->manager().PutLearner(member));
@@ -479,7 +481,7 @@ Status IdentityService::Replace(raft::NodeId id, Address address) {
   const raft::Member* const known = membership.Find(id);
   if (known == nullptr) return {StatusCode::kNotFound, "no " + Named(id)};
   if (address.port == 0) address = AddressOf(*known);
-  // A silent node may be restarting with a ticket that it has just asked for.
+  // Wait up to kRestartNs for an answer, because the node may be restarting after it has asked to join by itself.
   const int64_t deadline_ns = local_.clock->MonotonicNs() + kRestartNs;
   std::optional<NodeView> node;
   while (true) {
@@ -498,7 +500,7 @@ Status IdentityService::Replace(raft::NodeId id, Address address) {
                         identity::Appoint(membership, self_.id, *node, id, kEntropy));
   KIWI_RETURN_IF_ERROR(Commit(ticket));
   const Status taken = Call(address, identity::Adopt{ticket}).status();
-  // The node may have asked by itself meanwhile, and received a newer ticket.
+  // A failed Adopt is fine if the node has meanwhile asked to join by itself, which gave it another incarnation.
   const raft::Membership now = local_.node().membership();
   const raft::Member* const seated = now.Find(id);
   const bool asked =

@@ -21,7 +21,7 @@
 
 namespace kiwi::membership {
 
-// The configuration that a restart would read.
+// The parts of the configuration that a restart would read: the peers and the encryption keys.
 struct NextStart {
   identity::Peers peers;
   std::shared_ptr<const storage::Keyring> keys;
@@ -34,10 +34,10 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   IdentityService(const LocalNode& local, const raft::Member& self, identity::Peers peers,
                   acl::AuditLog* audit);
 
-  // Call these before Start. `view` returns NodeView::shard, given whether the disk is intact, and
-  // must not block.
+  // Call the four setters before Start. `view` returns NodeView::shard, and must not block. Its argument says whether
+  // the disk is intact.
   void SetShardView(std::function<std::string(bool)> view) { shard_view_ = std::move(view); }
-  // `read` fails if the configuration would prevent the next start. It may block.
+  // `read` loads the configuration as a restart would, and fails if the server could not start with it. It may block.
   void SetNextStart(std::function<Result<NextStart>()> read) { next_start_ = std::move(read); }
   void SetWaiveHandler(std::function<Status()> waive) { waive_ = std::move(waive); }
   void SetSharedReader(std::function<std::string()> read) { read_shared_ = std::move(read); }
@@ -47,16 +47,16 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   // Returns true while new clients should stay in the listen backlog, because a restart would soon
   // disconnect them. This lasts at most a few seconds.
   bool ExpectsRestart() const;
-  // Call ten times a second, on one thread. Never waits.
+  // Updates whether clients are refused, and contacts other nodes. Call ten times a second, on one thread. Never waits.
   void Maintain();
 
   // Records that another shard has called this blank node as a member of `shard`. Never waits.
   void NoteCalledAs(uint32_t shard) KIWI_EXCLUDES(mu_);
 
   const raft::Member& self() const { return self_; }
-  // Never waits for the disk.
+  // Returns this node's description of itself, as other nodes and kiwi-ctl get it. Never waits for the disk.
   identity::NodeView View() const;
-  // Reaches other nodes, and serves calls to this node's own address directly.
+  // Returns the interface for calling other nodes. It serves calls to this node's own address directly.
   identity::Nodes& nodes() { return *this; }
 
   // The following methods wait for the disk and for other nodes. They return the errors of the RAFT
@@ -67,7 +67,8 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   Status Create(std::vector<Address> others);
   // Makes this blank node a member of the contacts' cluster. Tries for 20 s.
   Status Join(const std::vector<Address>& contacts);
-  // Bars the disk of a member, and appoints the node that answers at `address`, if any. Port 0 keeps the address.
+  // Makes the node at `address` the member `id`, so that the member's old disk no longer counts. If no node answers
+  // there, the member becomes a learner without a disk. Port 0 stands for the member's current address.
   Status Replace(raft::NodeId id, Address address);
 
  private:
@@ -82,7 +83,7 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   void Meet(const identity::NodeView& other) KIWI_EXCLUDES(mu_);
   Status Enter(const identity::NodeView& self) KIWI_EXCLUDES(mu_);
   Status TakeRecordOf(const Address& founder);
-  Status AskForTicket(identity::NodeView self, const Address& leader);
+  Status AskForTicket(identity::NodeView self, const Address& leader) KIWI_EXCLUDES(ask_mu_);
   Status Found(const identity::NodeView& self, std::span<const identity::Surveyed> others,
                bool automatic);
   Result<NextStart> ReadNextStart() const;
@@ -110,8 +111,11 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   int64_t next_greeting_ns_ = 0;
   std::atomic<bool> entering_{false};
   std::atomic<int64_t> staging_until_ns_{0};
-  std::atomic<bool> restarting_{false};  // The disk has a pending ticket.
+  // The disk has an identity::Ticket, which makes the node a member at its restart.
+  std::atomic<bool> restarting_{false};
 
+  // Held from a request for a ticket until the ticket is taken, because a second admission would void the first.
+  Mutex ask_mu_;
   Mutex disk_mu_;  // Serialises the changes of the identity file and of the staged file.
   mutable Mutex mu_;
   Address caller_ KIWI_GUARDED_BY(mu_);

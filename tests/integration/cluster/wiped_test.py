@@ -4,6 +4,7 @@ import shutil
 import pytest
 
 from testing.cluster import STEADY, Cluster, join, wait_state
+from testing.keys import new_key
 from testing.ports import free_port
 from testing.resp import RespError, ok
 from testing.server import FAULTS, Server
@@ -163,6 +164,14 @@ def test_the_emptied_first_node_of_a_grown_cluster_founds_no_other(others_run):
         node.start(wait=False)
     wait_voter(cluster, 1)
     check_data(cluster, acked="yes")
+
+
+def test_a_node_that_is_called_while_it_joins_asks_only_once(start_cluster):
+    """The members call the admitted node, which invites it to ask by itself. A slow key command delays its restart."""
+    cluster = start_cluster(STEADY | {"storage.encryption-key-command": f"sleep 0.5; echo {new_key()}"})
+    cluster.nodes[4] = join(cluster.new_node(4), cluster.leader())
+    wait_voter(cluster, 4)
+    assert sum(server.log.read_text().count("admitted a node") for server in cluster.servers) == 1
 
 
 def test_a_joined_member_is_emptied(cluster):
