@@ -22,7 +22,7 @@ namespace {
 constexpr uintptr_t kRangeAlignment = uintptr_t{1} << 32;
 constexpr size_t kGuardBytes = 64 << 10;  // a multiple of all page sizes
 constexpr size_t kRangeBytes = Heap::kBytes + 2 * kGuardBytes;
-// Blocks begin at this offset, so a new field of HeapState moves none of them.
+// The space reserved for HeapState. It is fixed, so that adding a field does not change the addresses of blocks.
 constexpr size_t kStateBytes = 1536;
 static_assert(sizeof(HeapState) <= kStateBytes);
 // Restore returns touched memory beyond this size to the system.
@@ -78,10 +78,12 @@ char* MapInaccessible(uintptr_t hint) {
   return range == MAP_FAILED ? nullptr : static_cast<char*>(range);
 }
 
-// Returns a range at a random multiple of kRangeAlignment, or null. Each new hint lies below the address that the
-// kernel chose last, and so within the address space.
+// Maps kRangeBytes at a random multiple of kRangeAlignment, or returns null. Each retry suggests an aligned address
+// that is low, or below the one that the kernel just returned, so the hint is always within the address space.
 char* MapAligned() {
-  constexpr int kTriesMax = 10'000;  // ThreadSanitizer leaves only a hundredth of the addresses.
+  constexpr int kTriesMax = 10'000;  // ThreadSanitizer allows only about 1% of the addresses.
+  // The lowest ranges are always candidates, because Valgrind maps from address 0 upward.
+  constexpr uintptr_t kLowRanges = 8;
   Random random(EntropySeed());
   uintptr_t hint = 0;
   for (int i = 0; i < kTriesMax; ++i) {
@@ -89,7 +91,7 @@ char* MapAligned() {
     const auto address = reinterpret_cast<uintptr_t>(range);
     if (address % kRangeAlignment == 0) return range;
     munmap(range, kRangeBytes);
-    hint = random.Below(address / kRangeAlignment + 1) * kRangeAlignment;
+    hint = random.Below(std::max(address / kRangeAlignment, kLowRanges) + 1) * kRangeAlignment;
   }
   return nullptr;
 }
@@ -141,7 +143,8 @@ void* HeapState::Allocate(void* state, void* block, size_t old_size, size_t new_
   if (ClassOf(old_size) == ClassOf(new_size))
     return Expose(block, new_size, SizeOf(ClassOf(new_size)));
   void* const moved = heap.Take(new_size);
-  if (moved == nullptr) return new_size < old_size ? block : nullptr;  // Lua never fails to shrink
+  // Lua assumes that shrinking never fails, so keep the old block in that case.
+  if (moved == nullptr) return new_size < old_size ? block : nullptr;
   std::memcpy(moved, block, std::min(old_size, new_size));
   heap.Give(block, old_size);
   return moved;
