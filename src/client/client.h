@@ -41,10 +41,6 @@ struct Value {
   int64_t number() const;  // 0 if the text is not a number
 };
 
-// Returns the first word of an error's text.
-inline std::string_view ErrorCode(std::string_view error) {
-  return error.substr(0, error.find(' '));
-}
 // Returns true for a temporary error: LOADING, TRYAGAIN or BUSY. The command had no effect.
 bool IsTransientError(const Value& reply);
 
@@ -91,7 +87,7 @@ class Client {
   // Reads into `out`. Returns the number of bytes, 0 at the end of the input, or nullopt if the read would block.
   // Poll fd() only after nullopt, because a TLS session may hold further bytes.
   Result<std::optional<size_t>> ReadSome(char* out, size_t size);
-  // Appends the complete replies without waiting. Polling fd() tells when there is more.
+  // Appends the replies that have fully arrived, without waiting. Poll fd() to learn when to call it again.
   Status ReadReplies(std::vector<Value>* replies);
 
  private:

@@ -145,6 +145,12 @@ void AddMemberAddresses(const Value& status, std::vector<Address>* nodes) {
   }
 }
 
+void ClusterClient::Pin(const Value& status) {
+  cluster_id_ = status["cluster_id"].text;
+  options_.shard = static_cast<uint64_t>(status["shard"].number());
+  if (answered_) options_.nodes = {*answered_};
+}
+
 int64_t ClusterClient::LeftMs(int64_t deadline_ns) const {
   return std::max<int64_t>(0, (deadline_ns - clock_->MonotonicNs()) / 1'000'000);
 }
@@ -180,7 +186,11 @@ Result<ClusterClient::Leader> ClusterClient::FindLeader(int64_t deadline_ns, Val
       if (last.code() == StatusCode::kInvalidArgument) refused = last;
       continue;
     }
-    // A blank node belongs to no shard yet.
+    if (!cluster_id_.empty() && node->proof["cluster_id"].text != cluster_id_) {
+      last = {StatusCode::kConfig, "another cluster answers at " + nodes[i].address.ToString()};
+      continue;
+    }
+    // Skip the nodes of other shards. A node that has not joined a shard yet reports shard 0.
     if (const auto shard = static_cast<uint64_t>(node->proof["shard"].number());
         options_.shard != 0 && shard != 0 && shard != options_.shard) {
       last = {StatusCode::kConfig,
@@ -188,7 +198,7 @@ Result<ClusterClient::Leader> ClusterClient::FindLeader(int64_t deadline_ns, Val
       continue;
     }
     if (node->proof["role"].text == "leader") {
-      // A change of the membership may take until the deadline.
+      // Give the caller's command all the remaining time, because a membership change may need it.
       node->client->SetTimeout(std::max<int64_t>(kAskMs, LeftMs(deadline_ns)));
       return Leader{std::move(node->client), std::move(node->proof)};
     }
@@ -204,7 +214,8 @@ Result<ClusterClient::Leader> ClusterClient::FindLeader(int64_t deadline_ns, Val
 
 Result<Value> ClusterClient::Status(bool any) {
   const int64_t deadline_ns = clock_->MonotonicNs() + options_.timeout_ms * 1'000'000;
-  // A cluster without a majority may never get a leader, and its status is still of interest.
+  // With `any`, wait only briefly for a leader: a cluster without a majority may never elect one, and a follower's
+  // status is still useful.
   const int64_t patience_ns =
       clock_->MonotonicNs() + std::min<int64_t>(options_.timeout_ms, 3000) * 1'000'000;
   while (true) {
@@ -263,6 +274,7 @@ Result<Value> ClusterClient::SendToAny(const std::vector<std::string>& command,
           return connection != nullptr ? reply.status() : OutcomeUnknown(reply.status());
         if (!IsRetryable(*reply)) {
           if (connection != nullptr) *connection = std::move(*client);
+          answered_ = node;
           return reply;
         }
         last = ::kiwi::Status(StatusCode::kBusy, reply->text);

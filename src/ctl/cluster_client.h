@@ -2,6 +2,7 @@
 #pragma once
 
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -30,9 +31,9 @@ struct TlsFlags {
   bool given() const { return *this != TlsFlags(); }
 };
 
-// Takes the password of the key from KIWI_CTL_KEY_PASS.
+// Converts the flags to TLS options. The password of the private key comes from KIWI_CTL_KEY_PASS.
 tls::ContextOptions ContextOptionsOf(const TlsFlags& flags);
-// Loads the files, and makes `connect` use TLS.
+// Loads the certificates and the key that `flags` name, and makes `connect` use TLS.
 Status EnableTls(const TlsFlags& flags, client::ConnectOptions* connect);
 
 // Masks the values of --password and --key-command, and the logins in URLs, for the process list.
@@ -67,12 +68,16 @@ Result<Value> AskNode(const Address& node, const client::ConnectOptions& connect
 // Appends the client addresses of the members in a reply to RAFT.STATUS, unless `nodes` has them.
 void AddMemberAddresses(const Value& status, std::vector<Address>* nodes);
 
-// Retries with a growing pause until the timeout. A refused login ends the attempts at once. Not thread-safe.
+// Sends commands to a cluster, and retries with a growing pause until the timeout. A refused login ends the attempts at
+// once. Not thread-safe.
 class ClusterClient {
  public:
   ClusterClient(const ClusterClientOptions& options, Clock* clock)
       : options_(options), clock_(clock) {}
 
+  // Binds later calls to the subject of a plan: the cluster and shard of this RAFT.STATUS or, if SendToAny has fetched
+  // it, the node that has answered.
+  void Pin(const Value& status);
   // Returns the leader's RAFT.STATUS. With `any`, it settles for another node's if no leader is found within 3 s.
   Result<Value> Status(bool any);
   // Finds the leader and sends the command. It retries only after errors that prove that the command had no effect.
@@ -94,12 +99,14 @@ class ClusterClient {
   // Sleeps before the next attempt, and prints the reason once. Returns false if no attempt is left; `why` is then the
   // most informative error.
   bool BackOff(int64_t deadline_ns, ::kiwi::Status* why);
-  // Asks each given node, and each member that they name, once. `follower` gets the last status of a node that does not
-  // lead.
+  // Looks for the leader by asking each given node, and each member that they list, once. `follower` receives the
+  // RAFT.STATUS of the last node that answered without being the leader.
   Result<Leader> FindLeader(int64_t deadline_ns, Value* follower);
 
-  const ClusterClientOptions options_;
+  ClusterClientOptions options_;
   Clock* const clock_;
+  std::string cluster_id_;           // Empty before Pin.
+  std::optional<Address> answered_;  // The node of SendToAny's last reply.
   int64_t backoff_ms_ = 0;
   bool explained_ = false;
   ::kiwi::Status previous_error_;

@@ -60,7 +60,7 @@ int RunOffline(const std::function<Status()>& command) {
   LogLevels levels;
   levels.fill(LogLevel::kWarn);
   SetLogLevels(levels);
-  std::signal(SIGPIPE, SIG_IGN);  // The copy of the log must be removed after `| head`, too.
+  std::signal(SIGPIPE, SIG_IGN);  // Survive `| head`, to remove the temporary copy of the log.
   const Status status = command();
   std::fflush(stdout);
   return ExitCode(status);
@@ -83,7 +83,7 @@ int Restore(const std::string& file, const std::string& dir, const Words& server
   std::vector<char*> argv;
   for (std::string& arg : args) argv.push_back(arg.data());
   argv.push_back(nullptr);
-  // The server replaces this process, so no result can follow.
+  // Emit an event now, because after execv this process can no longer print its JSON result.
   if (JsonEnabled()) PrintEvent("", {{"event", "starting"}, {"dir", dir}});
   execv(argv[0], argv.data());
   return Fail("cannot start " + args[0]);
@@ -112,7 +112,7 @@ struct Forwarder {
   const char* args_syntax = "";
   int args_min = 0;
   int args_max = 0;
-  // Null if the command is always sent without asking.
+  // Decides whether the command is still needed and needs consent. If null, it is always sent without asking.
   Preview (*preview)(const Value& status, const Words& args) = nullptr;
 };
 
@@ -176,8 +176,8 @@ constexpr Forwarder kSpareForwarders[] = {
     {"list", "Show the spares", "SHARD SPARE LIST", Recipient::kAllShards},
 };
 
-// Tells the user that a command acts on one shard only. Node ids repeat between shards, so this fails if the
-// given nodes leave it open which shard that is.
+// Tells the user that the command acts only on the shard of --node. Fails if the given nodes belong to several shards,
+// because node ids are unique only within a shard.
 Status AnnounceShard(const ClusterClientOptions& options) {
   std::set<shard::ShardId> shards;
   for (const Address& node : options.nodes) {
@@ -192,7 +192,7 @@ Status AnnounceShard(const ClusterClientOptions& options) {
   return {};
 }
 
-// A reply is a single value, or a list of maps.
+// Prints a reply that is either a single value or a list of maps.
 void PrintReply(const Value& reply) {
   if (!reply.list)
     return Print(reply.text + "\n",
@@ -219,7 +219,7 @@ Status Forward(const ClusterClientOptions& options, const Forwarder& forwarder, 
   };
   if (forwarder.preview != nullptr) {
     const Result<Value> status = send({"RAFT.STATUS"});
-    // Nothing has taken effect yet, even if the connection broke.
+    // Never report kAborted (outcome unknown) here, because the command itself has not been sent yet.
     if (!status.ok()) return {StatusCode::kUnavailable, std::string(status.status().message())};
     const Preview preview = forwarder.preview(*status, args);
     if (!preview.done.empty()) {
@@ -227,6 +227,7 @@ Status Forward(const ClusterClientOptions& options, const Forwarder& forwarder, 
       return {};
     }
     if (!preview.loss.empty()) KIWI_RETURN_IF_ERROR(Confirm(preview.loss, yes));
+    cluster.Pin(*status);
   }
   std::istringstream text(forwarder.command);
   Words command(std::istream_iterator<std::string>(text), {});
@@ -256,7 +257,8 @@ bool TakesValue(const CLI::App& command, const std::string& word) {
                              [&word](const CLI::App* each) { return TakesValue(*each, word); });
 }
 
-// CLI11 accepts a flag only after the subcommand that declares it, so the names of subcommands are moved to the front.
+// The words of the command line, with the names of subcommands separated out. They are passed first, because CLI11
+// accepts a flag only after the subcommand that declares it.
 struct SortedWords {
   Words names;  // For example "shard", "add".
   Words rest;
@@ -399,7 +401,8 @@ class CommandLine {
     return command->callback([this, selected = std::move(action)] { action_ = selected; });
   }
 
-  // CLI11's message about unexpected words repeats them, and one of them may be a password.
+  // Returns the message for a parse error. Avoids CLI11's own message for unexpected words, which repeats them although
+  // one may be a password.
   std::string DescribeMistake(const CLI::ParseError& failure) const {
     for (const std::string& word : app_.remaining(/*recurse=*/true)) {
       if (word.starts_with("--") && word != "--")
@@ -423,7 +426,8 @@ class CommandLine {
     return status.ok() ? action_() : Fail(status.message());
   }
 
-  // Leaves out TLS flags that serve only raft ports or the source of an import.
+  // Returns the flags that a suggested kiwi-ctl command needs to log in as this run does. Leaves out TLS flags that
+  // serve only raft ports or the source of an import.
   Words LoginFlags() const {
     Words flags;
     const auto add = [&flags](const char* name, const std::string& value) {
@@ -455,7 +459,8 @@ class CommandLine {
     return CompleteTls();
   }
 
-  // TLS flags without TLS are refused, because their user believes that the traffic is encrypted.
+  // Loads the TLS settings. Refuses TLS flags that no connection uses, because the operator would wrongly believe that
+  // the traffic is encrypted.
   Status CompleteTls() {
     const bool source_tls = IsTlsUrl(import_.source);
     if (source_tls_flags_.given() && !source_tls) {
@@ -497,7 +502,7 @@ class CommandLine {
         ->take_last();
     app_.add_flag("--json", json_, "Print JSON objects, one per line; the last is the result");
     BindToEnvironment();
-    // These come last to have no variables. Consent must be given for each command.
+    // Declared after BindToEnvironment, so that no environment variable can give consent for every command.
     app_.add_flag("-y,--yes", yes_, "Do not ask before deleting data or lowering redundancy");
     app_.add_flag("--version", version_, "Print the version and exit");
   }

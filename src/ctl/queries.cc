@@ -86,9 +86,11 @@ std::string ClusterFingerprint(const client::Value& raft_status) {
   return std::to_string(sum);
 }
 
-Result<std::map<std::string, std::string>> FunctionLibraries(Queryable* server) {
+Result<Libraries> FunctionLibraries(Queryable* server, const std::string& who) {
   KIWI_ASSIGN_OR_RETURN(const client::Value list, server->Ask(0, {"FUNCTION", "LIST", "WITHCODE"}));
-  std::map<std::string, std::string> libraries;
+  if (list.error)
+    return Status(StatusCode::kInvalidArgument, who + " refuses FUNCTION LIST: " + list.text);
+  Libraries libraries;
   for (const client::Value& library : list.items) {
     libraries[library["library_name"].text] = library["library_code"].text;
   }

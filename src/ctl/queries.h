@@ -16,7 +16,6 @@ namespace kiwi::ctl {
 using Command = std::vector<std::string>;
 using Replies = std::vector<client::Value>;
 
-using client::ErrorCode;
 // Returns true if `reply` is an error with one of these codes.
 bool IsError(const client::Value& reply, std::initializer_list<std::string_view> codes);
 
@@ -52,12 +51,13 @@ uint64_t InfoNumber(std::string_view info, std::string_view name);
 // Returns the number of keys in each database that INFO lists.
 std::map<uint64_t, uint64_t> KeysByDatabase(std::string_view info);
 
-// Identifies the cluster or shard that sent this reply to RAFT.STATUS, in a form that is safe in a file
-// name. The cluster id alone is not enough, because all shards share it.
+// Identifies the cluster or shard that sent this reply to RAFT.STATUS, until its members change.
+// The cluster id alone is not enough, because all shards share it.
 std::string ClusterFingerprint(const client::Value& raft_status);
 
-// Returns the source code of the server's function libraries by name. A server without functions
-// has none.
-Result<std::map<std::string, std::string>> FunctionLibraries(Queryable* server);
+using Libraries = std::map<std::string, std::string>;  // Source code by name.
+// Returns the server's function libraries, or kInvalidArgument if it refuses FUNCTION LIST or does not know it.
+// `who` names the server in that error.
+Result<Libraries> FunctionLibraries(Queryable* server, const std::string& who);
 
 }  // namespace kiwi::ctl

@@ -15,4 +15,14 @@ inline std::string_view ErrorOf(std::string_view reply) {
   return reply.starts_with('-') ? reply.substr(1, reply.find('\r') - 1) : std::string_view();
 }
 
+// Returns the code of an error, which is its first word, such as "NOPERM".
+constexpr std::string_view ErrorCode(std::string_view error) {
+  return error.substr(0, error.find(' '));
+}
+
+// Returns an error's text without the generic code "ERR". Any other code stays.
+constexpr std::string_view WithoutErrPrefix(std::string_view error) {
+  return error.starts_with("ERR ") ? error.substr(4) : error;
+}
+
 }  // namespace kiwi::protocol

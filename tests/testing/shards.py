@@ -76,6 +76,7 @@ def form_valkey_cluster(servers, ranges):
     for server, slots in zip(servers, ranges):
         ok(server.command("CLUSTER", "ADDSLOTSRANGE", *slots))
     for i, server in enumerate(servers):
+        ok(server.command("CLUSTER", "SET-CONFIG-EPOCH", i + 1))  # Equal epochs would change later.
         for other in servers[:i]:
             ok(server.command("CLUSTER", "MEET", "127.0.0.1", other.port, other.args["cluster-port"]))
     wait_until("the cluster serves", lambda: all(b"cluster_state:ok" in s.command("CLUSTER", "INFO") for s in servers))

@@ -34,47 +34,57 @@ inline Status WritesUnknown(const Address& server, const std::string& what) {
               ", so it may have taken writes that Kiwi lacks; stop it, and move its clients"};
 }
 
+// Returns the kAborted error for a source that a feed has given up on. Even a closed port proves nothing about the
+// writes before it: the server may have dropped the link earlier, or only a tunnel may have ended.
+inline Status SourceLost(const Status& why) {
+  return {StatusCode::kAborted, "the source cannot be reached, so Kiwi may lack its last writes: " +
+                                    std::string(why.message())};
+}
+
 // The collaborators of a feed, which must outlive it.
 struct FeedContext {
   const ImportOptions* options = nullptr;
   const std::atomic<bool>* stop = nullptr;
   SourceServer* server = nullptr;
+  size_t index = 0;  // The position of `server` in the source.
   ImportTarget* target = nullptr;
   Replayer* replayer = nullptr;  // For this feed alone.
   ImportReport* report = nullptr;
   Clock* clock = nullptr;
+  bool lists_libraries = false;                  // The source answered FUNCTION LIST at the start.
+  shard::SlotSet slots = shard::SlotSet::All();  // For a replica feed; see ReadServedSlots.
   // Prefix of progress lines. Empty unless several feeds share the target.
   std::string label = {};
-  std::string advice = {};  // Ends the progress line once the feed is close().
+  std::string advice = {};  // Appended to the progress line while Feed::close() is true.
   // Called while the feed waits for its server; runs KeepAlive on all feeds.
   std::function<void()> keep_alive = {};
 };
 
-// Call Copy first. After an error, Kiwi may differ from the source. Not thread-safe.
+// Transfers the data of one source server to Kiwi. Call Copy first. After an error, Kiwi may differ from the source.
+// Not thread-safe.
 class Feed {
  public:
   virtual ~Feed() = default;
 
-  // Copies all keys and function libraries. Calls `begin`, possibly several times, once the server has
+  // Copies all keys, and passes the function libraries to the target's LibraryCopier.
+  // Calls `begin`, possibly several times, once the server has
   // delivered data and before Kiwi changes.
   virtual Status Copy(FunctionRef<Status()> begin) = 0;
   // Forwards some changes, and waits up to wait_ms for more.
   virtual Status Step(int64_t wait_ms) = 0;
   // Forwards the changes that the feed knows of, and waits until Kiwi has executed them.
   virtual Status CatchUp() = 0;
-  // Also finds the other changes, which may mean reading all keys. If the server takes no writes
-  // meanwhile, Kiwi then has all its data.
+  // Works like CatchUp, but also searches for changes that the feed has not been told of, which may mean reading all
+  // keys. If the server takes no writes meanwhile, Kiwi then has all its data.
   virtual Status CatchUpFully() = 0;
-  // Reports the writes since the last CatchUpFully instead of forwarding them. Skips a server that cannot be
-  // reached. Only this method and KeepAlive may be called afterwards.
+  // Reports the writes since the last CatchUpFully instead of forwarding them. Returns kNetwork or
+  // kUnavailable if the list may be incomplete, and a later call may complete it. Only this method and KeepAlive may be called afterwards.
   virtual Status ReportLateWrites() = 0;
   // Keeps the server from dropping the feed's connection. Does not use the target.
   virtual void KeepAlive() = 0;
 
   // Returns true if Kiwi is less than a second behind, as far as the feed can tell.
   virtual bool close() const = 0;
-  // Returns true if the server has ended, and Kiwi has all that it is known to have sent.
-  virtual bool source_ended() const = 0;
   // Returns a counter that rises whenever the feed finds a write. Between two calls of CatchUpFully, it stays the
   // same if keys have only expired.
   virtual uint64_t changes() const = 0;

@@ -22,22 +22,68 @@ namespace {
 
 constexpr int64_t kSentinelReplyMs = 3000;
 constexpr auto kHelloPatience = std::chrono::seconds(10);
+constexpr auto kPongPatience =
+    std::chrono::seconds(5);  // A Sentinel reconnects and pings each second.
+constexpr auto kRolePatience = std::chrono::seconds(15);  // A Sentinel reads INFO every 10 seconds.
+constexpr char kRecordPrefix[] = "fence-";
 constexpr uint64_t kFailoverDelayMs = uint64_t{24} * 3600 * 1000;
-// Must exceed kHoldMs, for which a killed import can leave a Sentinel without replies.
+// The lowest safe down-after-milliseconds. It must exceed kHoldMs, because a killed import can leave a Sentinel without
+// replies for that long.
 constexpr uint64_t kDownAfterMsMin = 5000;
 
 uint64_t DownAfterMs(const client::Value& master) {
   return static_cast<uint64_t>(master["down-after-milliseconds"].number());
 }
 
-// `entry` describes a server in a reply to SENTINEL.
+// Returns the address of a server that is listed in a reply to SENTINEL.
 Address AddressOfEntry(const client::Value& entry) {
   return {entry["ip"].text, static_cast<int>(entry["port"].number())};
 }
 
-// A line of the record has an address and an id. For a Sentinel, the master's name follows.
+// Returns the line that records a fenced server in the state file: its address, its id and, for a Sentinel, the
+// master's name.
 std::string RecordLine(const Member& member, const std::string& master_name = {}) {
   return member.address.ToString() + " " + member.identity.id + " " + master_name;
+}
+
+// Erases a server or Sentinel from the records of all cutovers, whichever of its addresses they use.
+void Forget(StateFile* record, const std::string& id, const std::string& master_name = {}) {
+  record->EraseEverywhere(kRecordPrefix, " " + id + " " + master_name);
+}
+
+bool IsSentinelLine(const std::string& line) { return !line.ends_with(' '); }
+
+// Waits until a Sentinel can return to `down_after_ms` without taking a running master for dead. The Sentinel compares
+// that setting with the age of its oldest unanswered PING, which may be as old as the pause, and with the time for
+// which the master has reported the role of a replica, as it does while it replicates Kiwi. Any flag besides "master"
+// shows another problem, such as a lost connection or a failover.
+Status AwaitHealthyMaster(client::Client* sentinel, const std::string& name,
+                          uint64_t down_after_ms) {
+  const auto begin = std::chrono::steady_clock::now();
+  while (true) {
+    KIWI_ASSIGN_OR_RETURN(const client::Value master,
+                          sentinel->Command({"SENTINEL", "MASTER", name}));
+    if (master.error) return {StatusCode::kInvalidArgument, master.text};
+    const std::string& flags = master["flags"].text;
+    const auto silent_ms = static_cast<uint64_t>(
+        std::max(master["last-ping-sent"].number(), master["last-ok-ping-reply"].number()));
+    if (flags == "master" && master["role-reported"].text == "master" &&
+        silent_ms < down_after_ms / 4) {
+      return {};
+    }
+    const auto waited = std::chrono::steady_clock::now() - begin;
+    if (waited > kPongPatience && flags.find("disconnected") != std::string::npos &&
+        NobodyListens(AddressOfEntry(master))) {
+      return {};  // A master that has stopped needs the failover.
+    }
+    if (waited > kRolePatience) {
+      return {StatusCode::kUnavailable,
+              "it sees no healthy master, so down-after-milliseconds stays raised and no "
+              "failover starts. Repeat --unpause or, if the master is gone, run SENTINEL SET " +
+                  name + " down-after-milliseconds " + std::to_string(down_after_ms)};
+    }
+    std::this_thread::sleep_for(std::chrono::milliseconds(50));
+  }
 }
 
 void KeepFirstError(Status* first, const Status& next) {
@@ -97,7 +143,8 @@ size_t Sentinels::CountProcesses() const {
   return ids.size();
 }
 
-// A hello reads: host, port, id, epoch, and the master's name, host, port and epoch.
+// Adds the Sentinel that sent this __sentinel__:hello message. The fields are host, port, id, epoch, and the master's
+// name, host, port and epoch.
 void Sentinels::NoteHello(const std::string& hello) {
   std::vector<std::string> fields;
   std::istringstream text(hello);
@@ -174,7 +221,8 @@ Status Sentinels::VisitAll(const Visitor& visit) {
   return first;
 }
 
-Status Sentinels::Check(const std::string& run_id, const std::set<std::string>& fenced) {
+Status Sentinels::Check(const std::string& run_id, const std::set<std::string>& fenced,
+                        bool delayed) {
   return VisitAll([&](const Sentinel& sentinel, client::Client* client,
                       const client::Value& master) -> Status {
     if (master["runid"].text != run_id ||
@@ -183,10 +231,22 @@ Status Sentinels::Check(const std::string& run_id, const std::set<std::string>& 
     }
     KIWI_ASSIGN_OR_RETURN(const client::Value replicas,
                           client->Command({"SENTINEL", "REPLICAS", sentinel.master_name}));
+    if (replicas.error) return {StatusCode::kInvalidArgument, replicas.text};
     for (const client::Value& replica : replicas.items) {
-      if (fenced.contains(replica["runid"].text)) continue;
+      const bool is_import = replica["port"].text == "0";
+      if (is_import || fenced.contains(replica["runid"].text)) continue;
       report_->Warn("the replica " + AddressOfEntry(replica).ToString() +
                     " is away and cannot be paused; keep it stopped");
+    }
+    if (delayed) {
+      if (DownAfterMs(master) > kFailoverDelayMs) return {};
+      return {StatusCode::kAborted, "it has returned during the cutover, so repeat that"};
+    }
+    // DelayFailover could not tell such a value from its own addition.
+    if (DownAfterMs(master) > kFailoverDelayMs) {
+      return {StatusCode::kInvalidArgument,
+              "down-after-milliseconds exceeds 24 hours; lower it, or undo an earlier cutover with "
+              "--unpause"};
     }
     if (DownAfterMs(master) >= kDownAfterMsMin) return {};
     return {StatusCode::kInvalidArgument, "a pause could start a failover; run SENTINEL SET " +
@@ -200,15 +260,17 @@ Status Sentinels::DelayFailover(bool delay) {
   return VisitAll(
       [&](const Sentinel& sentinel, client::Client* client, const client::Value& master) -> Status {
         uint64_t ms = DownAfterMs(master);
-        if (ms > kFailoverDelayMs) ms -= kFailoverDelayMs;
+        if (ms > kFailoverDelayMs) {
+          ms -= kFailoverDelayMs;
+          if (!delay) KIWI_RETURN_IF_ERROR(AwaitHealthyMaster(client, sentinel.master_name, ms));
+        }
         if (delay) ms += kFailoverDelayMs;
-        const std::string line = RecordLine(sentinel.member, sentinel.master_name);
-        if (delay) record_->Add(line);
+        if (delay) record_->Add(RecordLine(sentinel.member, sentinel.master_name));
         KIWI_ASSIGN_OR_RETURN(const client::Value reply,
                               client->Command({"SENTINEL", "SET", sentinel.master_name,
                                                "down-after-milliseconds", std::to_string(ms)}));
         if (reply.error) return {StatusCode::kInvalidArgument, "SENTINEL SET fails: " + reply.text};
-        if (!delay) record_->Erase(line);
+        if (!delay) Forget(record_, sentinel.member.identity.id, sentinel.master_name);
         return {};
       });
 }
@@ -222,12 +284,14 @@ using client::Value;
 constexpr auto kRenewPeriod = std::chrono::milliseconds(500);
 constexpr int64_t kCommitMs = int64_t{24} * 3600 * 1000;
 
-// A Sentinel has two connections. The subscribed one reveals it even while the other one is closed.
+// Returns true for the names of a Sentinel's command and Pub/Sub connections. Both count, so that the Sentinel is still
+// seen while its command connection is closed.
 bool IsSentinelConnection(const std::string& name) {
   return name.starts_with("sentinel-") && (name.ends_with("-cmd") || name.ends_with("-pubsub"));
 }
 
-// All replicas of a master have the same identity.
+// Returns a unique key for a member: its id or, for a replica, its address, because all replicas of a master share one
+// replication id.
 std::string MemberKey(const Member& member) {
   const bool shared = member.identity.kind == ServerIdentity::Kind::kStream;
   return shared ? member.address.ToString() : member.identity.id;
@@ -264,7 +328,7 @@ class SourceFence::Guard {
     return RenewLocked();
   }
 
-  // An error reply is kInvalidArgument.
+  // Sends a command to the guarded server. An error reply becomes kInvalidArgument.
   Result<Value> Ask(const Command& command) {
     const MutexLock lock(mu_);
     return AskLocked(command);
@@ -292,7 +356,7 @@ class SourceFence::Guard {
   }
 
  private:
-  // Every node of Kiwi takes writes.
+  // A node of Kiwi never counts as a replica, because it takes writes in every role.
   bool IsReplica(const std::string& info) const {
     return !fence_->options_.is_kiwi && InfoField(info, "role") == "slave";
   }
@@ -302,7 +366,7 @@ class SourceFence::Guard {
     const MutexLock lock(mu_);
     while (!ending_) {
       ended_.WaitFor(mu_, kRenewPeriod);
-      // state_ keeps an error, and Check repeats the renewal.
+      // The result can be ignored: state_ keeps the error, and Check repeats the renewal.
       if (!ending_ && fence_->pause_ms_ != 0 && !*stop) (void)RenewLocked();
     }
   }
@@ -324,7 +388,8 @@ class SourceFence::Guard {
   Status Pause() KIWI_REQUIRES(mu_) {
     int64_t ms = fence_->pause_ms_;
     const bool committed = ms == kCommitMs;
-    // A paused replica stops applying its master's stream, so it gets until Commit to catch up.
+    // Do not pause a replica before Commit: a paused replica stops applying its master's stream, and could not catch
+    // up.
     if (was_replica_ && !streamed_ && !committed) ms = 0;
     KIWI_RETURN_IF_ERROR(AskLocked({"CLIENT", "PAUSE", std::to_string(ms), "WRITE"}).status());
     KIWI_ASSIGN_OR_RETURN(Value info, AskLocked({"INFO"}));
@@ -337,9 +402,9 @@ class SourceFence::Guard {
     return {};
   }
 
-  // A Sentinel sends PUBLISH and PING over one connection. The pause holds back the first, so the second gets
-  // no reply, and the Sentinel would start a failover. It connects again within a second after we have closed
-  // that connection, and begins with a PING.
+  // Lists the server's clients, and kills the Sentinel connections that the pause has blocked. A Sentinel sends PUBLISH
+  // and PING over one connection. The pause blocks PUBLISH, so PING gets no reply, and the Sentinel would start a
+  // failover. Once killed, it reconnects within a second and begins with a PING.
   Status ReadClients() KIWI_REQUIRES(mu_) {
     KIWI_ASSIGN_OR_RETURN(const Value list, AskLocked({"CLIENT", "LIST"}));
     state_.clients.clear();
@@ -380,30 +445,37 @@ SourceFence::SourceFence(const SourceAddress& named, const Options& options, Imp
     : connect_(named.connect),
       options_(options),
       report_(report),
-      record_("fence-" + named.address.ToString(), report),
+      record_(kRecordPrefix + named.address.ToString(), report),
+      locks_(report),
       sentinels_(named.connect, &record_, report) {}
 
 SourceFence::~SourceFence() = default;
 
 Status SourceFence::Survey(std::deque<SourceServer>& sources) {
-  // The last survey has also found the replicas of replicas, which no source lists.
-  for (const std::unique_ptr<Guard>& guard : guards_) {
-    if (guard->was_replica()) sources.front().NoteReplica(guard->address().address);
-  }
   guards_.clear();
   run_ids_.clear();
   for (SourceServer& source : sources) {
-    // Behind a load balancer, another connection could reach another server.
+    // Pin the guard to the run_id seen on the source's own connection, because behind a load balancer a new connection
+    // could reach another server.
     KIWI_ASSIGN_OR_RETURN(const Value info, source.Ask(0, {"INFO", "server"}));
     SourceAddress address = source.address();
     address.identity = {ServerIdentity::Kind::kProcess, InfoField(info.text, "run_id")};
     KIWI_RETURN_IF_ERROR(AddGuard(address, /*streamed=*/true).status());
   }
-  for (SourceServer& source : sources) {
-    KIWI_ASSIGN_OR_RETURN(const auto replicas, source.FindFormerReplicas(report_));
-    for (const SourceAddress& replica : replicas) {
-      KIWI_RETURN_IF_ERROR(AddGuard(replica, /*streamed=*/false).status());
-    }
+  Status status = Renew();
+  surveyed_ids_.clear();
+  for (const std::unique_ptr<Guard>& guard : guards_) surveyed_ids_.insert(guard->run_id());
+  return status;
+}
+
+Status SourceFence::IncludeCluster() {
+  options_.whole_cluster = true;
+  return Renew();
+}
+
+Status SourceFence::Include(const std::vector<SourceAddress>& replicas) {
+  for (const SourceAddress& replica : replicas) {
+    KIWI_RETURN_IF_ERROR(AddGuard(replica, /*streamed=*/false).status());
   }
   return Renew();
 }
@@ -412,17 +484,18 @@ Status SourceFence::SurveySentinels() {
   Guard& master = *guards_.front();
   const size_t count = master.sentinels().size();
   if (count == 0) return {};
-  // No client has this id, so this only proves the permission.
+  // Check that CLIENT KILL is permitted. No client has this id, so nothing is killed.
   KIWI_RETURN_IF_ERROR(master.Ask({"CLIENT", "KILL", "ID", std::to_string(INT64_MAX)}).status());
   KIWI_RETURN_IF_ERROR(sentinels_.Find(master.address(), count));
-  KIWI_RETURN_IF_ERROR(sentinels_.DelayFailover(false));
-  return CheckSentinels();
+  KIWI_RETURN_IF_ERROR(CheckSentinels());
+  return sentinels_.DelayFailover(
+      false);  // Changes nothing, but proves that SENTINEL SET is permitted.
 }
 
 Status SourceFence::CheckSentinels() {
   std::set<std::string> fenced;
   for (const std::unique_ptr<Guard>& guard : guards_) fenced.insert(guard->run_id());
-  return sentinels_.Check(guards_.front()->run_id(), fenced);
+  return sentinels_.Check(guards_.front()->run_id(), fenced, /*delayed=*/pause_ms_ == kCommitMs);
 }
 
 Result<std::string> SourceFence::AddGuard(const SourceAddress& address, bool streamed) {
@@ -436,12 +509,15 @@ Result<std::string> SourceFence::AddGuard(const SourceAddress& address, bool str
                       (info.error ? " refuses INFO: " + info.text : " reports no run_id"));
   }
   if (std::ranges::count(guards_, run_id, &Guard::run_id) == 0) {
+    if (pause_ms_ == kCommitMs) record_.Add(RecordLine({process.address, process.identity}));
     guards_.push_back(std::make_unique<Guard>(this, process, info.text, streamed));
+    if (guards_.back()->was_replica()) replica_ids_.insert(run_id);
   }
   return run_id;
 }
 
-// Also records the guarded server's own ids, because the address under which others list it may be wrong.
+// Returns the servers that the guarded server lists. Also records its own ids in run_ids_, so that it is recognized
+// even if other servers list it under a wrong address.
 Result<std::vector<Member>> SourceFence::Neighbours(Guard* guard) {
   std::vector<Member> members;
   if (options_.is_kiwi) {
@@ -492,10 +568,12 @@ Status SourceFence::AddNeighbours(Guard* guard) {
 Status SourceFence::Renew() {
   Status first;
   for (size_t begin = 0; begin < guards_.size();) {
-    // Finding servers takes longer than pausing them, so it comes second.
+    // Pause the known servers before looking for new ones, which takes longer.
     const size_t end = guards_.size();
     for (size_t i = begin; i < end; ++i) {
-      if (pause_ms_ == kCommitMs) record_.Add(guards_[i]->record_line());
+      if (pause_ms_ != 0) {
+        KeepFirstError(&first, locks_.Lock(guards_[i]->run_id(), ServerLocks::Purpose::kPause));
+      }
       KeepFirstError(&first, guards_[i]->Renew());
     }
     for (size_t i = begin; i < end; ++i) {
@@ -514,7 +592,7 @@ Status SourceFence::Hold() {
 Status SourceFence::Check() {
   KIWI_RETURN_IF_ERROR(Renew());
   for (const std::unique_ptr<Guard>& guard : guards_) {
-    if (guard->is_replica() != (guard->was_replica() && !guard->streamed())) {
+    if (guard->is_replica() != (replica_ids_.contains(guard->run_id()) && !guard->streamed())) {
       return {StatusCode::kAborted,
               "a failover has changed the role of " + guard->address().address.ToString()};
     }
@@ -522,15 +600,18 @@ Status SourceFence::Check() {
   return CheckSentinels();
 }
 
+// A kill at any point leaves a state that Undo reverts: no Sentinel can replace a master that has the long pause, and
+// a server is recorded before its guard's thread can send that pause.
 Status SourceFence::Commit() {
+  KIWI_RETURN_IF_ERROR(sentinels_.DelayFailover(true));
+  for (const std::unique_ptr<Guard>& guard : guards_) record_.Add(guard->record_line());
   pause_ms_ = kCommitMs;
-  KIWI_RETURN_IF_ERROR(Renew());
-  return sentinels_.DelayFailover(true);
+  return Renew();
 }
 
 void SourceFence::Release() { pause_ms_ = 0; }
 
-Status SourceFence::Recall(const std::string& line) {
+Status SourceFence::RecallLine(const std::string& line) {
   std::string text;
   std::string id;
   std::string master_name;
@@ -542,7 +623,7 @@ Status SourceFence::Recall(const std::string& line) {
   }
   const Result<std::string> run_id =
       AddGuard({address, connect_, {ServerIdentity::Kind::kProcess, id}}, /*streamed=*/false);
-  // A pause ends with its process.
+  // A server that has stopped or restarted is no longer paused, so there is nothing to undo.
   if (run_id.status().code() == StatusCode::kConfig || NobodyListens(address)) {
     report_->Warn(text + " has stopped or restarted since the cutover");
     record_.Erase(line);
@@ -551,25 +632,71 @@ Status SourceFence::Recall(const std::string& line) {
   return run_id.status();
 }
 
+Status SourceFence::Recall() {
+  Status first;
+  for (const std::string& line : std::set(record_.lines()))
+    KeepFirstError(&first, RecallLine(line));
+  return first;
+}
+
+// Outside cluster mode, a cutover records only one tree. A recorded server then stays in it unless it is promoted.
+bool SourceFence::IsOutsider(const Guard& guard) const {
+  if (surveyed_ids_.contains(guard.run_id())) return false;
+  const std::string info = guard.info();
+  return InfoField(info, "cluster_enabled") == "1" ||
+         (InfoField(info, "kiwi_version").empty() && InfoField(info, "role") != "slave");
+}
+
+bool SourceFence::HasOutsiders() const {
+  return std::ranges::any_of(
+      guards_, [this](const std::unique_ptr<Guard>& guard) { return IsOutsider(*guard); });
+}
+
+void SourceFence::DropOutsiders() {
+  std::erase_if(guards_, [this](const std::unique_ptr<Guard>& guard) {
+    if (!IsOutsider(*guard)) return false;
+    report_->Warn("--only-this-node does not unpause " + guard->address().address.ToString());
+    return true;
+  });
+}
+
 Status SourceFence::Undo() {
   Release();
+  for (const std::unique_ptr<Guard>& guard : guards_) {
+    KIWI_RETURN_IF_ERROR(locks_.Lock(guard->run_id(), ServerLocks::Purpose::kUnpause));
+  }
   Status first;
-  for (const std::string& line : std::set(record_.lines())) KeepFirstError(&first, Recall(line));
+  Status masters;
   for (const std::unique_ptr<Guard>& guard : guards_) {
     const Status unpaused = guard->Ask({"CLIENT", "UNPAUSE"}).status();
-    KeepFirstError(&first, unpaused);
-    // The record may list the server under another of its addresses.
-    for (const std::string& line : std::set(record_.lines())) {
-      if (unpaused.ok() && line.find(guard->run_id()) != std::string::npos) record_.Erase(line);
-    }
+    KeepFirstError(guard->is_replica() ? &first : &masters, unpaused);
+    if (unpaused.ok()) Forget(&record_, guard->run_id());
   }
-  if (!guards_.empty()) {  // Sentinels announce themselves only now.
+  // The Sentinels would replace a master that is still paused, so leave their failover delayed.
+  KIWI_RETURN_IF_ERROR(masters);
+  if (!guards_.empty()) {  // Sentinels can announce themselves only after the unpause.
     const Guard& master = *guards_.front();
     KeepFirstError(&first, sentinels_.Find(master.address(), master.sentinels().size()));
   }
   KeepFirstError(&first, sentinels_.DelayFailover(false));
-  if (!first.ok() || !recorded()) return first;
-  return {StatusCode::kNetwork, "cannot reach the servers that " + record_.path() + " lists"};
+  if (!first.ok() || std::ranges::none_of(record_.lines(), IsSentinelLine)) return first;
+  return {StatusCode::kNetwork, "cannot reach the Sentinels that " + record_.path() + " lists"};
+}
+
+// The record can be stale. Sentinels prove that it is, because Check refuses those that still have the delay.
+bool SourceFence::HasEarlierCommit() const {
+  return sentinels_.empty() &&
+         std::ranges::any_of(guards_, [this](const std::unique_ptr<Guard>& guard) {
+           return record_.lines().contains(guard->record_line());
+         });
+}
+
+std::set<std::string> SourceFence::Names() const {
+  std::set<std::string> names;
+  for (const std::unique_ptr<Guard>& guard : guards_) {
+    names.insert({guard->address().address.ToString(), guard->run_id()});
+  }
+  return names;
 }
 
 std::vector<SourceFence::ServerState> SourceFence::States() const {

@@ -6,10 +6,10 @@
 // - Hold: the servers that take writes get a pause of a few seconds, which a thread renews. The fence
 //   never lifts this pause, but lets it expire. So an error, a signal and kill -9 have the same effect, and
 //   a longer pause that somebody else has set stays in force.
-// - Commit: all servers get a pause of 24 hours, and the Sentinels wait as long before a failover.
+// - Commit: the Sentinels are told to wait 24 hours before a failover, and then all servers get a pause as long.
 //
-// Commit records each server and Sentinel in a local file before it changes them, and Undo erases the line
-// afterwards. So Undo also finds those that the master no longer lists, and knows which ones it has missed.
+// Commit records each server and Sentinel in a local file before it changes them, and Undo erases it from all such
+// files. So Recall finds those that the master no longer lists, and knows which ones it has missed.
 #pragma once
 
 #include <atomic>
@@ -33,7 +33,7 @@ namespace kiwi::ctl {
 // the source does. Until Find has found some, the other methods do nothing. Not thread-safe.
 class Sentinels {
  public:
-  // `record` lists the Sentinels whose failover is delayed.
+  // `record` is the file that lists the Sentinels changed by DelayFailover.
   Sentinels(client::ConnectOptions source_login, StateFile* record, ImportReport* report);
 
   // Listens on `master` until `count` Sentinels are known. Each announces itself every two seconds unless the
@@ -41,15 +41,18 @@ class Sentinels {
   Status Find(const SourceAddress& master, size_t count);
   // Adds a Sentinel that watches the master under this name, unless it is known.
   void Add(const Member& member, const std::string& master_name);
+  bool empty() const { return sentinels_.empty(); }
   // Fails if a Sentinel names another master than the process `run_id`, is replacing it, or would do so
-  // during a pause. Warns of replicas whose run_id is not among `fenced`.
-  Status Check(const std::string& run_id, const std::set<std::string>& fenced);
+  // during a pause. Warns of replicas whose run_id is not among `fenced`. With `delayed`, each Sentinel that
+  // answers must have the delay of DelayFailover.
+  Status Check(const std::string& run_id, const std::set<std::string>& fenced, bool delayed);
   // Adds 24 hours to down-after-milliseconds, or subtracts them. Idempotent, and a later run can undo it
-  // without a record of the old value.
+  // without a record of the old value. Subtracts only once the Sentinel sees a healthy master, or the master has
+  // stopped. Returns kUnavailable if neither happens within 15 seconds.
   Status DelayFailover(bool delay);
 
  private:
-  // A Sentinel that watches the master under two names has two of these.
+  // One Sentinel process and one name under which it watches the master. A process may have several entries.
   struct Sentinel {
     Member member;
     std::string master_name;
@@ -73,10 +76,11 @@ class Sentinels {
   std::deque<Sentinel> sentinels_;
 };
 
-// Duration of the pause that Hold renews.
+// Duration of the short CLIENT PAUSE that SourceFence::Hold keeps renewing.
 inline constexpr int64_t kHoldMs = 4000;
 
-// Not thread-safe. Runs a thread for each server, so that a slow server delays no other renewal.
+// Pauses writes on all servers of the source. Runs a thread for each server, so that a slow server does not delay the
+// renewal of the other pauses. Not thread-safe.
 class SourceFence {
  public:
   struct Options {
@@ -89,34 +93,51 @@ class SourceFence {
     Address address;
     Status status = {};  // kConfig: the server has restarted, and so has forgotten its pause.
     std::vector<std::string> clients = {};  // The addresses of applications that are connected.
-    uint64_t changes = 0;  // Made since Commit, by a server whose stream the import does not read.
+    // Writes since Commit. Counted only if the import does not read this server.
+    uint64_t changes = 0;
   };
 
-  // `named` is the server that the operator has named. Its address names the record.
+  // `named` is the source server on the command line. Its address determines the name of the file that records the
+  // paused servers.
   SourceFence(const SourceAddress& named, const Options& options, ImportReport* report);
   ~SourceFence();
 
   // Finds the servers, beginning with those that the import reads, and proves that each can be paused, without
   // stopping any write. Call it again before Hold, because servers may have come, gone or restarted.
   Status Survey(std::deque<SourceServer>& sources);
-  // Finds the Sentinels, and proves that they can be fenced. Takes a few seconds if some are new.
+  // Adds replicas that their master may no longer list, and calls Renew. The next Survey forgets them.
+  Status Include(const std::vector<SourceAddress>& replicas);
+  // Finds the Sentinels, and checks that their failover can be delayed. Takes a few seconds if some are new.
   Status SurveySentinels();
-  // Starts the short pause, and keeps renewing it.
+  // Pauses writes for kHoldMs, and keeps renewing that pause in the background.
   Status Hold();
   // Renews the pause now, and extends it to new servers. Returns the first error, after trying all.
   Status Renew();
   // Fails unless the pause is in force everywhere, and no failover has begun since Survey.
   Status Check();
-  // Starts the long pause. After an error, call Undo.
+  // Delays the Sentinels' failover by 24 hours, and pauses writes as long. After an error, call Undo.
   Status Commit();
   // Lets the pause of Hold expire.
   void Release();
-  // Undoes Commit, also that of an earlier run, for all that Survey has found or the record lists. Returns the
-  // first error, after trying all.
+
+  // Extends a Survey of one shard to all nodes of its cluster.
+  Status IncludeCluster();
+  // Adds the servers and Sentinels that the record lists. Returns the first error, after trying all.
+  Status Recall();
+  // Returns true if IncludeCluster or Recall has added a server that may be outside the surveyed replication tree.
+  bool HasOutsiders() const;
+  // Excludes those servers from Undo, with a warning for each.
+  void DropOutsiders();
+  // Undoes Commit, even that of an earlier run, on all known servers and Sentinels. Returns the first error, after
+  // trying all. Returns kBusy, and changes nothing, if another import of this user keeps one of them paused.
   Status Undo();
 
   // Returns true if a Commit on this machine has not been undone.
   bool recorded() const { return !record_.lines().empty(); }
+  // Returns true if such a Commit may still keep one of the known servers paused. Call this after Check.
+  bool HasEarlierCommit() const;
+  // Returns the addresses and run ids of all known servers.
+  std::set<std::string> Names() const;
   std::vector<ServerState> States() const;
 
  private:
@@ -128,15 +149,20 @@ class SourceFence {
   Status AddNeighbours(Guard* guard);
   Status CheckSentinels();
   // Adds the guard or the Sentinel that a line of the record names.
-  Status Recall(const std::string& line);
+  Status RecallLine(const std::string& line);
+  bool IsOutsider(const Guard& guard) const;
 
   const client::ConnectOptions connect_;
-  const Options options_;
+  Options options_;
   ImportReport* const report_;
   StateFile record_;
+  ServerLocks locks_;  // Declared before guards_, so that it outlasts their renewals.
   std::atomic<int64_t> pause_ms_{0};
   std::vector<std::unique_ptr<Guard>> guards_;  // The first one guards the import's first source.
-  std::map<std::string, std::string> run_ids_;  // Guarded members, by MemberKey.
+  std::map<std::string, std::string> run_ids_;  // The run_id of each guarded member, by MemberKey.
+  std::set<std::string> surveyed_ids_;  // The run_id of each server that the last Survey found.
+  std::set<std::string>
+      replica_ids_;  // The run_id of each server that was ever guarded as a replica.
   Sentinels sentinels_;
 };
 

@@ -15,39 +15,43 @@ namespace {
 constexpr int64_t kHeldMs = 173'000'000'000'000;
 constexpr int64_t kHoldableMs = 10'000'000'000'000;
 
-// All scripts take kHeldMs and kHoldableMs as their first arguments.
-constexpr char kReleasedLua[] =
-    "local function released(at) "
+enum class Shift : uint8_t { kHold, kRelease };
+
+// All scripts shift times from one range to the other. ARGV[1] and ARGV[2] are the starts of these ranges, and ARGV[3]
+// is their length.
+constexpr char kShiftedLua[] =
+    "local function shifted(at) "
     "  at = at - ARGV[1] "
-    "  return at >= 0 and at < tonumber(ARGV[2]) and string.format('%.0f', at) "
+    "  return at >= 0 and at < tonumber(ARGV[3]) and string.format('%.0f', at + ARGV[2]) "
     "end "
     "local count = 0 ";
-// Returns the number of released keys, and the keys that are hashes if ARGV[3] is 1.
-constexpr char kReleaseKeysLua[] =
+// Shifts the expiry times of KEYS. Returns their number and, if ARGV[4] is 1, the keys that are hashes.
+constexpr char kShiftKeysLua[] =
     "local hashes = {} "
     "for _, key in ipairs(KEYS) do "
-    "  local at = released(redis.call('PEXPIRETIME', key)) "
+    "  local at = shifted(redis.call('PEXPIRETIME', key)) "
     "  if at then count = count + redis.call('PEXPIREAT', key, at) end "
-    "  if ARGV[3] == '1' and redis.call('TYPE', key).ok == 'hash' then hashes[#hashes + 1] = key "
+    "  if ARGV[4] == '1' and redis.call('TYPE', key).ok == 'hash' then hashes[#hashes + 1] = key "
     "end "
     "end "
     "return {count, hashes}";
-// Releases the fields at the cursor ARGV[3]. Returns their number and the next cursor.
-constexpr char kReleaseFieldsLua[] =
+// Shifts the times of the hash fields in the HSCAN page at cursor ARGV[4]. Returns their number and the next
+// cursor.
+constexpr char kShiftFieldsLua[] =
     "if redis.call('TYPE', KEYS[1]).ok ~= 'hash' then return {0, '0'} end "
-    "local page = redis.call('HSCAN', KEYS[1], ARGV[3], 'COUNT', 500, 'NOVALUES') "
+    "local page = redis.call('HSCAN', KEYS[1], ARGV[4], 'COUNT', 500, 'NOVALUES') "
     "for i = 1, #page[2] do "
-    "  local at = released(redis.call('HPEXPIRETIME', KEYS[1], 'FIELDS', 1, page[2][i])[1]) "
+    "  local at = shifted(redis.call('HPEXPIRETIME', KEYS[1], 'FIELDS', 1, page[2][i])[1]) "
     "  if at then "
     "    redis.call('HPEXPIREAT', KEYS[1], at, 'FIELDS', 1, page[2][i]) "
     "    count = count + 1 "
     "  end "
     "end "
     "return {count, page[1]}";
-// Sets the key's time to ARGV[3] if it is held.
+// Sets the key's time to ARGV[4] if it is held.
 constexpr char kChangeHeldLua[] =
-    "if not released(redis.call('PEXPIRETIME', KEYS[1])) then return 0 end "
-    "return redis.call('PEXPIREAT', KEYS[1], ARGV[3])";
+    "if not shifted(redis.call('PEXPIRETIME', KEYS[1])) then return 0 end "
+    "return redis.call('PEXPIREAT', KEYS[1], ARGV[4])";
 
 // The form in which a command gives an expiry time.
 enum class Unit : uint8_t { kSeconds, kMs, kUnixSeconds, kUnixMs };
@@ -133,44 +137,48 @@ void HoldOptions(int64_t now_ms, size_t first, Command* command) {
   }
 }
 
-Command ReleaseCall(const char* script, const std::vector<std::string>& keys, std::string last) {
-  Command call = {"EVAL", std::string(kReleasedLua) + script, std::to_string(keys.size())};
+Command ShiftCall(Shift shift, const char* script, const std::vector<std::string>& keys,
+                  std::string last) {
+  Command call = {"EVAL", std::string(kShiftedLua) + script, std::to_string(keys.size())};
   call.insert(call.end(), keys.begin(), keys.end());
-  call.insert(call.end(), {std::to_string(kHeldMs), std::to_string(kHoldableMs), std::move(last)});
+  const int64_t from_ms = shift == Shift::kHold ? 0 : kHeldMs;
+  call.insert(call.end(), {std::to_string(from_ms), std::to_string(kHeldMs - from_ms),
+                           std::to_string(kHoldableMs), std::move(last)});
   return call;
 }
 
-// Releases the held times in one database.
-class Releaser {
+// Holds or releases times in one database, and changes no value.
+class Shifter {
  public:
-  Releaser(Queryable* kiwi, uint64_t db, bool fields) : kiwi_(kiwi), db_(db), fields_(fields) {}
+  Shifter(Shift shift, Queryable* kiwi, uint64_t db, bool fields)
+      : shift_(shift), kiwi_(kiwi), db_(db), fields_(fields) {}
 
-  Status ReleaseKeys(const std::vector<std::string>& keys) {
+  Status ShiftKeys(const std::vector<std::string>& keys) {
     const std::string fields = fields_ ? "1" : "0";
     KIWI_ASSIGN_OR_RETURN(Replies replies,
-                          kiwi_->AskAll(db_, {ReleaseCall(kReleaseKeysLua, keys, fields)}));
+                          kiwi_->AskAll(db_, {ShiftCall(shift_, kShiftKeysLua, keys, fields)}));
     if (IsError(replies[0], {"CROSSSLOT"})) {  // Kiwi runs with cluster-enabled.
       std::vector<Command> calls;
       calls.reserve(keys.size());
       for (const std::string& key : keys)
-        calls.push_back(ReleaseCall(kReleaseKeysLua, {key}, fields));
+        calls.push_back(ShiftCall(shift_, kShiftKeysLua, {key}, fields));
       KIWI_ASSIGN_OR_RETURN(replies, kiwi_->AskAll(db_, calls));
     }
     std::vector<Command> calls;
     for (const client::Value& reply : replies) {
       KIWI_RETURN_IF_ERROR(Count(reply));
       for (const client::Value& hash : reply.items[1].items) {
-        calls.push_back(ReleaseCall(kReleaseFieldsLua, {hash.text}, "0"));
+        calls.push_back(ShiftCall(shift_, kShiftFieldsLua, {hash.text}, "0"));
       }
     }
-    return ReleaseFields(std::move(calls));
+    return ShiftFields(std::move(calls));
   }
 
-  uint64_t released() const { return released_; }
+  uint64_t count() const { return count_; }
 
  private:
   // Repeats each call with the next cursor until its hash is done.
-  Status ReleaseFields(std::vector<Command> calls) {
+  Status ShiftFields(std::vector<Command> calls) {
     while (!calls.empty()) {
       KIWI_ASSIGN_OR_RETURN(const Replies replies, kiwi_->AskAll(db_, calls));
       for (size_t i = 0; i < calls.size(); ++i) {
@@ -186,14 +194,15 @@ class Releaser {
     if (reply.items.size() != 2) {
       return {StatusCode::kInvalidArgument, "EVAL was refused: " + reply.text};
     }
-    released_ += static_cast<uint64_t>(reply.items[0].number());
+    count_ += static_cast<uint64_t>(reply.items[0].number());
     return {};
   }
 
+  const Shift shift_;
   Queryable* const kiwi_;
   const uint64_t db_;
   const bool fields_;
-  uint64_t released_ = 0;
+  uint64_t count_ = 0;
 };
 
 Status ReleasePart(Queryable* kiwi, Queryable* part, uint64_t* released) {
@@ -203,10 +212,10 @@ Status ReleasePart(Queryable* kiwi, Queryable* part, uint64_t* released) {
     const std::string line = InfoField(info.text, "db" + std::to_string(db));
     const bool fields = line.find("keys_with_volatile_items=") != std::string::npos &&
                         line.find("keys_with_volatile_items=0") == std::string::npos;
-    Releaser releaser(kiwi, db, fields);
+    Shifter releaser(Shift::kRelease, kiwi, db, fields);
     KIWI_RETURN_IF_ERROR(
-        part->Scan(db, [&releaser](const auto& keys) { return releaser.ReleaseKeys(keys); }));
-    *released += releaser.released();
+        part->Scan(db, [&releaser](const auto& keys) { return releaser.ShiftKeys(keys); }));
+    *released += releaser.count();
   }
   return {};
 }
@@ -245,7 +254,12 @@ void HoldFieldExpiries(std::string* payload) { ConvertFieldExpiries(HeldTime, pa
 
 Command ChangeHeldTime(const std::string& key, int64_t at_ms) {
   if (at_ms >= kHoldableMs) return {"PEXPIREAT", key, std::to_string(at_ms)};
-  return ReleaseCall(kChangeHeldLua, {key}, std::to_string(HeldTime(at_ms)));
+  return ShiftCall(Shift::kRelease, kChangeHeldLua, {key}, std::to_string(HeldTime(at_ms)));
+}
+
+Status HoldExpiries(Queryable* kiwi, uint64_t db, const std::vector<std::string>& keys,
+                    bool fields) {
+  return Shifter(Shift::kHold, kiwi, db, fields).ShiftKeys(keys);
 }
 
 Result<uint64_t> ReleaseExpiries(Queryable* kiwi) {

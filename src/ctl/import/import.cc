@@ -22,6 +22,7 @@
 #include "ctl/import/report.h"
 #include "ctl/import/server_import.h"
 #include "ctl/import/target.h"
+#include "ctl/import/user_copier.h"
 #include "ctl/output.h"
 #include "rdb/format/file_reader.h"
 #include "storage/fs/filesystem.h"
@@ -45,8 +46,8 @@ std::vector<std::string> ManifestsIn(const std::string& folder) {
   return found;
 }
 
-// Each line has pairs of words: "file appendonly.aof.1.base.rdb seq 1 type b". The base comes first,
-// then the increments (i) in the order of their lines. The history (h) is out of date.
+// Returns the files that an AOF manifest lists, in loading order: the base (type b), then the increments (type i).
+// History files (type h) are obsolete. A line reads "file appendonly.aof.1.base.rdb seq 1 type b".
 Result<std::vector<std::string>> ReadManifest(const std::string& path) {
   std::ifstream in(path);
   if (!in) return CannotRead();
@@ -121,7 +122,7 @@ Status ReadRdbPart(PeekableFile* file, const SourceFileVisitor& visitor) {
     KIWI_RETURN_IF_ERROR(visitor.on_entry(std::move(entry)));
   }
   file->Unread(reader.rest());
-  // `redis-cli --rdb -` passes on the mark with which the server ends the transfer.
+  // Skip the end-of-transfer mark that `redis-cli --rdb -` leaves after the RDB data.
   constexpr size_t kEndMarkBytes = 40;
   KIWI_ASSIGN_OR_RETURN(const std::string rest, file->Take(kEndMarkBytes + 1));
   if (rest.size() != kEndMarkBytes ||
@@ -181,7 +182,8 @@ Result<bool> ReadSourceFile(const std::string& path, const SourceFileVisitor& vi
   PeekableFile file(path);
   if (!file.is_open()) return CannotRead();
   KIWI_ASSIGN_OR_RETURN(const std::string first, file.Peek(1));
-  // Redis creates an AOF before its first command. Any other empty file has lost its contents.
+  // An empty .aof file is valid, because Redis creates it before the first command. Any other empty file is read as an
+  // RDB file, and so is reported as damaged.
   const bool commands_only = first.empty() ? path.ends_with(".aof") : first == "*" || first == "#";
   if (!commands_only) KIWI_RETURN_IF_ERROR(ReadRdbPart(&file, visitor));
   return ReadCommands(&file, visitor);
@@ -207,13 +209,15 @@ class FileImport {
     KIWI_RETURN_IF_ERROR(target_->CheckNotMigrated({}));
     KIWI_RETURN_IF_ERROR(CheckCommands());
     if (!options_.keep_going && report_->missing() > 0) return report_->StopUnlessKeepGoing();
+    needs_.source = storage::AbsolutePath(options_.source);
     KIWI_RETURN_IF_ERROR(target_->Check(needs_));
     for (const std::string& file : files) KIWI_RETURN_IF_ERROR(Load(file).WithContext(file));
     return BeginOnce();
   }
 
  private:
-  // With --keep-going, the survey reports nothing: Load meets the same obstacles and reports them.
+  // Reads a file without importing it, to fill needs_ and to find what cannot be imported. With --keep-going it reports
+  // nothing, because Load finds and reports the same problems.
   Status Survey(const std::string& file) {
     if (storage::Exists(file) && !storage::IsRegularFile(file)) {
       needs_.replays = true;
@@ -260,7 +264,7 @@ class FileImport {
     return {};
   }
 
-  // INCR, RPUSH or FLUSHALL would damage the keys that Kiwi has.
+  // Fails if Kiwi already has keys, because replayed commands such as INCR, RPUSH or FLUSHALL would damage them.
   Status CheckEmpty() const {
     if (target_->starts_empty()) return {};
     return {StatusCode::kInvalidArgument,
@@ -286,6 +290,7 @@ class FileImport {
     // If the file is damaged, the data before the damage are still imported.
     if (whole.ok() || whole.status().code() == StatusCode::kCorruption) {
       KIWI_RETURN_IF_ERROR(target_->Flush());
+      KIWI_RETURN_IF_ERROR(target_->libraries().Copy());
     }
     KIWI_RETURN_IF_ERROR(whole.status());
     if (!*whole || target_->replayer().in_transaction()) {
@@ -325,7 +330,9 @@ Status RunImport(const ImportOptions& options, ImportTarget* target, ImportRepor
                  Clock* clock) {
   if (options.finish) {
     KIWI_RETURN_IF_ERROR(target->Connect(""));
-    return target->ReleaseTimes();
+    KIWI_RETURN_IF_ERROR(target->ReleaseTimes());
+    ReportPendingUsers(OpenUserRecord(target->cluster_id(), report), report);
+    return {};
   }
   if (options.source.empty())
     return {StatusCode::kInvalidArgument, "name a source; see kiwi-ctl import --help"};
@@ -341,6 +348,7 @@ Status RunImport(const ImportOptions& options, ImportTarget* target, ImportRepor
   }
   const Status status = FileImport(options, target, report).Run();
   const Status ended = target->End();
+  if (status.ok() && ended.ok()) target->Finish();
   return status.ok() ? ended : status;
 }
 
@@ -353,7 +361,6 @@ int Import(const ImportOptions& options, Clock* clock) {
   const Status status = RunImport(options, &target, &report, clock);
   if (target.begun()) target.Summarize();
   if (status.ok() && report.missing() > 0) return kExitFailed;
-  if (status.ok()) target.journal().Remove();
   if (options.unpause) return ExitCode(status);
   return ExitCode(status.WithContext(target.begun() || options.finish ? "the import is not complete"
                                                                       : "Kiwi is unchanged"));

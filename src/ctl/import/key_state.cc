@@ -33,13 +33,6 @@ int64_t FieldExpiry(const rdb::DecodedValue& value, size_t index) {
   return expires ? std::max<int64_t>(value.field_expiries[index], 1) : 0;
 }
 
-bool HasExpiringFields(std::string_view payload) {
-  rdb::TypeCode code{};
-  GetFixed(&payload, &code);
-  return code == rdb::TypeCode::kHashValkeyExpiry || code == rdb::TypeCode::kHashExpiry ||
-         code == rdb::TypeCode::kHashListpackExpiry;
-}
-
 std::string EncodeHash(const rdb::DecodedValue& hash) {
   const bool expires = !hash.field_expiries.empty();
   std::string body;
@@ -117,7 +110,7 @@ void AddScores(rdb::DecodedValue* value, std::vector<std::string>* parts) {
   }
 }
 
-// Servers may store the registers of a HyperLogLog in either encoding.
+// Replaces a HyperLogLog by its raw registers, because servers may store the same one as sparse or dense.
 void NormalizeHll(std::string* text) {
   commands::HllRegisters registers = {};
   if (!commands::IsHll(*text) || !commands::MergeHll(*text, &registers)) return;
@@ -167,11 +160,18 @@ Status ReadRefused(const Command& command, const client::Value& reply) {
   return {StatusCode::kInvalidArgument, command[0] + " was refused: " + reply.text};
 }
 
-// Errors with other codes, such as MOVED, would hit ordinary reads as well.
+// Returns true if DUMP was refused or its payload cannot be decoded, so that ordinary reads are worth trying. Other
+// errors, such as MOVED, would hit those reads as well.
 bool IsUnusableDump(const client::Value& reply) {
   if (reply.error) return IsError(reply, {"ERR", "NOPERM"});
   rdb::DecodedValue value;
   return !reply.text.empty() && !DecodePayload(reply.text, &value);
+}
+
+bool IsEmptyHashDump(std::string_view payload) {
+  constexpr size_t kTrailerBytes = 10;  // The version and the checksum.
+  return payload.size() > kTrailerBytes &&
+         IsEmptyHash(payload.substr(0, payload.size() - kTrailerBytes));
 }
 
 // Returns the command that reads a whole value of this TYPE, or an empty one. Kvrocks has a type for bitmaps.
@@ -182,6 +182,24 @@ Command WholeValueRead(const std::string& type, const std::string& key) {
   if (type == "zset") return {"ZRANGE", key, "0", "-1", "WITHSCORES"};
   if (type == "hash") return {"HGETALL", key};
   if (type == "stream") return {"XRANGE", key, "-", "+"};
+  return {};
+}
+
+// Reads the durations again while the server answers too slowly to tell when they began. `replies` has the same number
+// of replies for each key, of which PTTL's is the first. `asked_ms` is the Unix time of their request.
+Status RefreshDurations(Queryable* server, uint64_t db, const std::vector<std::string>& keys,
+                        Clock* clock, int64_t asked_ms, Replies* replies) {
+  constexpr int kAttempts = 5;
+  for (int i = 0; i < kAttempts && clock->WallMs() - asked_ms > kExpiryToleranceMs / 4; ++i) {
+    std::vector<Command> commands;
+    commands.reserve(keys.size());
+    for (const std::string& key : keys) commands.push_back({"PTTL", key});
+    asked_ms = clock->WallMs();
+    KIWI_ASSIGN_OR_RETURN(Replies durations, server->AskAll(db, commands));
+    for (size_t n = 0; n < keys.size(); ++n) {
+      (*replies)[n * (replies->size() / keys.size())] = std::move(durations[n]);
+    }
+  }
   return {};
 }
 
@@ -231,7 +249,7 @@ class PlainReader {
 
   // Sets the payload of each key that exists, or its `unreadable`.
   Status Read(std::vector<KeyToRead> keys) {
-    // A read also fails if a client replaces the key in the middle of it.
+    // Retry, because a read may fail merely because a client replaced the key in the middle of it.
     constexpr int kAttempts = 5;
     for (int attempt = 0; attempt < kAttempts && !keys.empty(); ++attempt) {
       KIWI_RETURN_IF_ERROR(ReadOnce(keys));
@@ -364,16 +382,27 @@ class PlainReader {
 
 }  // namespace
 
+bool IsEmptyHash(std::string_view body) {
+  using std::string_view_literals::operator""sv;
+  // The type, a length of 11, and a ziplist without entries.
+  return body == "\x0d\x0b\x0b\0\0\0\x0a\0\0\0\0\0\xff"sv;
+}
+
 Result<std::vector<KeyState>> ReadKeyStates(Queryable* server, uint64_t db,
                                             const std::vector<std::string>& keys,
-                                            const KeyReadOptions& options, int64_t now_ms) {
+                                            const KeyReadOptions& options) {
   constexpr int64_t kNoSuchKey = -2;
   std::vector<Command> commands;
   for (const std::string& key : keys) {
     commands.push_back({options.durations ? "PTTL" : "PEXPIRETIME", key});
     if (options.dump) commands.push_back({"DUMP", key});
   }
+  const int64_t asked_ms = options.durations ? options.clock->WallMs() : 0;
   KIWI_ASSIGN_OR_RETURN(Replies replies, server->AskAll(db, commands));
+  if (options.durations) {
+    KIWI_RETURN_IF_ERROR(RefreshDurations(server, db, keys, options.clock, asked_ms, &replies));
+  }
+  const int64_t now_ms = options.clock != nullptr ? options.clock->WallMs() : 0;
   std::vector<KeyState> states(keys.size());
   std::vector<KeyToRead> without_dump;
   for (size_t i = 0; i < keys.size(); ++i) {
@@ -388,7 +417,7 @@ Result<std::vector<KeyState>> ReadKeyStates(Queryable* server, uint64_t db,
       without_dump.push_back({&keys[i], &states[i]});
     } else if (replies[at + 1].error) {
       return ReadRefused(commands[at + 1], replies[at + 1]);
-    } else {
+    } else if (!IsEmptyHashDump(replies[at + 1].text)) {
       states[i].payload = std::move(replies[at + 1].text);
     }
   }
@@ -405,7 +434,8 @@ std::string Difference(const KeyState& source, const KeyState& kiwi, int64_t now
   if (source.payload == kiwi.payload && source.expires_at_ms == kiwi.expires_at_ms) return {};
   Omissions omit{.expiring_by_ms = now_ms + kExpiresSoonMs, .deleted_pending = old_source};
   std::string difference = DifferenceWithout(source, kiwi, omit);
-  // Two times that count as equal may lie on both sides of the limit.
+  // Two expiry times that count as equal may lie on either side of expiring_by_ms, so that only one is omitted. Compare
+  // again with a later limit before reporting a difference.
   omit.expiring_by_ms += kExpiryToleranceMs;
   return difference.empty() || DifferenceWithout(source, kiwi, omit).empty() ? "" : difference;
 }
@@ -420,6 +450,13 @@ KeyDigest DigestOf(const KeyState& key) {
   for (const int64_t at_ms : contents->field_expiries_ms) PutFixed(&times, at_ms);
   digest.field_expiries = Checksum64(times);
   return digest;
+}
+
+bool HasExpiringFields(std::string_view payload) {
+  rdb::TypeCode code{};
+  GetFixed(&payload, &code);
+  return code == rdb::TypeCode::kHashValkeyExpiry || code == rdb::TypeCode::kHashExpiry ||
+         code == rdb::TypeCode::kHashListpackExpiry;
 }
 
 void ConvertFieldExpiries(int64_t (*convert)(int64_t at_ms), std::string* payload) {

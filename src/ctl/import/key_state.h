@@ -3,8 +3,10 @@
 
 #include <cstdint>
 #include <string>
+#include <string_view>
 #include <vector>
 
+#include "base/clock.h"
 #include "ctl/queries.h"
 
 namespace kiwi::ctl {
@@ -23,13 +25,18 @@ struct KeyReadOptions {
   bool dump = true;
   // Builds the payload from ordinary reads if `dump` is false, or if DUMP fails or returns a foreign format.
   bool plain_reads = false;
+  Clock* clock = nullptr;  // Required for `durations`, and for reads without DUMP.
 };
 
-// Returns one state for each key, with held expiry times released. Durations count from now_ms. The reads
-// are not atomic. Returns kInvalidArgument if the server refuses them.
+// Returns one state for each key, with held expiry times released. A time computed from a duration is
+// never too early. The reads are not atomic. Returns kInvalidArgument if the server refuses them.
 Result<std::vector<KeyState>> ReadKeyStates(Queryable* server, uint64_t db,
                                             const std::vector<std::string>& keys,
-                                            const KeyReadOptions& options, int64_t now_ms);
+                                            const KeyReadOptions& options = {});
+
+// Returns true for the RDB encoding of a hash without fields, which a failed HINCRBYFLOAT leaves in Redis 6.2. Such a
+// key counts as missing, as it does when a later version of Redis loads it.
+bool IsEmptyHash(std::string_view body);
 
 // Describes how the key in Kiwi differs from the one in the source, or returns an empty string. Ignores keys
 // and fields that expire within a few seconds, and state that replicas do not get either: a stream's
@@ -51,5 +58,8 @@ KeyDigest DigestOf(const KeyState& key);
 
 // Applies `convert` to the Unix expiry time of each hash field. Leaves other payloads unchanged.
 void ConvertFieldExpiries(int64_t (*convert)(int64_t at_ms), std::string* payload);
+
+// Returns true if the DUMP payload is that of a hash whose fields may expire.
+bool HasExpiringFields(std::string_view payload);
 
 }  // namespace kiwi::ctl

@@ -15,6 +15,7 @@
 #include "commands/core/cluster_mode.h"
 #include "commands/core/command.h"
 #include "ctl/output.h"
+#include "protocol/reply_check.h"
 
 namespace kiwi::ctl {
 
@@ -58,7 +59,7 @@ constexpr int64_t kRetryDelayMs = 200;
 bool HadNoEffect(std::string_view error) {
   constexpr std::string_view kCodes[] = {"NOTLEADER", "TRYAGAIN", "LOADING", "CLUSTERDOWN",
                                          "MOVED",     "NOQUORUM", "MISCONF"};
-  return std::ranges::count(kCodes, ErrorCode(error)) > 0;
+  return std::ranges::count(kCodes, protocol::ErrorCode(error)) > 0;
 }
 
 // Returns the first error in a reply, or null. The reply to EXEC may hold nested errors.
@@ -70,7 +71,7 @@ const std::string* ErrorIn(const Value& reply) {
   return nullptr;
 }
 
-// Avoids kNetwork, which callers take for a broken connection to the source.
+// Converts the error to kUnavailable, because callers would take kNetwork for a broken connection to the source.
 Status Unavailable(const Status& why) {
   return {StatusCode::kUnavailable, "Kiwi takes no writes: " + std::string(why.message())};
 }
@@ -213,7 +214,7 @@ Status Pipeline::Read() {
   Status settled;  // Replies after an error are settled too, so that Abandon can continue.
   for (const Value& reply : replies) {
     const std::string* const error = ErrorIn(reply);
-    // An unsolicited error, after which the server closes the connection.
+    // A reply without a request in flight is an error that the server sends before it closes the connection.
     if (written_ == 0)
       return {StatusCode::kInvalidArgument, error != nullptr ? *error : "unexpected reply"};
     Pending& pending = requests_.front();
@@ -231,7 +232,7 @@ Status Pipeline::Read() {
 Status Pipeline::Settle(Pending pending) {
   const std::string& error = pending.error;
   if (pending.selects) return error.empty() ? Status() : OutcomeUnknown("SELECT failed: " + error);
-  const bool unknown = ErrorCode(error) == "UNKNOWN";
+  const bool unknown = protocol::ErrorCode(error) == "UNKNOWN";
   if (unknown && !repeatable_) return OutcomeUnknown(error);
   if (unknown || HadNoEffect(error)) {
     retry_error_ = error;
@@ -245,7 +246,8 @@ Status Pipeline::Settle(Pending pending) {
   return options_.on_answer(pending.request, error);
 }
 
-// A shard refuses single slots, and the order of commands matters only within a slot.
+// With shards, only retries in the same slot count: a shard may refuse one slot while it serves the others, and the
+// order of commands matters only within a slot.
 bool Pipeline::HasOvertaken(const Request& request) const {
   return options_.reroute ? retry_slots_.contains(request.slot) : !retries_.empty();
 }

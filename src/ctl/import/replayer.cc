@@ -126,7 +126,8 @@ bool DropStreamOptions(Command* command) {
   return true;
 }
 
-// The source sends a SET only if its condition has held. Kiwi does not know all conditions.
+// Removes IFEQ and similar conditions from a SET, because Kiwi does not know all of them. That is safe: the source
+// replicates a SET only if its condition held.
 void DropSetCondition(Command* command) {
   Command& args = *command;
   for (size_t i = 3; i + 1 < args.size(); ++i) {
@@ -138,8 +139,8 @@ void DropSetCondition(Command* command) {
   }
 }
 
-// Servers before Valkey 9 accept hexadecimal scores, and replicate them. In ZADD and ZINCRBY, every second
-// argument from the end is a score or an option.
+// Converts hexadecimal scores, which servers before Valkey 9 accept and replicate, to decimal. In ZADD and ZINCRBY,
+// every second argument from the end is a score or an option.
 void MakeScoresDecimal(Command* command) {
   for (size_t size = command->size(); size >= 4; size -= 2) {
     std::string& text = (*command)[size - 2];
@@ -152,7 +153,7 @@ void MakeScoresDecimal(Command* command) {
   }
 }
 
-// Before Redis 7.0, LREM accepts the one count that cannot be negated.
+// Replaces the LREM count INT64_MIN, which only servers before Redis 7.0 accept, by an equivalent valid count.
 void ClampRemoveCount(Command* command) {
   if ((*command)[2] == std::to_string(INT64_MIN)) (*command)[2] = std::to_string(-INT64_MAX);
 }
@@ -183,14 +184,14 @@ bool FramesCommands(const std::string& name) {
   return EqualsLower(name, "multi") || EqualsLower(name, "exec") || EqualsLower(name, "select");
 }
 
-void AddKeyIds(uint64_t db, commands::Args args, std::vector<uint64_t>* ids) {
+void AddKeyIds(commands::Args args, std::vector<uint64_t>* ids) {
   using commands::CommandTable;
   const commands::Command* const command = CommandTable::Get().Find(args);
   if (command == nullptr || !CommandTable::ArityOk(*command, args.size())) return;
   std::vector<int> positions;
   if (!CommandTable::KeyPositions(*command, args, &positions)) return;
   for (const int at : positions) {
-    ids->push_back(ImportJournal::KeyId(db, args[static_cast<size_t>(at)]));
+    ids->push_back(ImportJournal::KeyId(args[static_cast<size_t>(at)]));
   }
 }
 
@@ -208,12 +209,18 @@ bool TranslateCommand(Command* command) {
   } else if (EqualsLower(args[0], "lrem") && args.size() == 4) {
     ClampRemoveCount(command);
   }
+  // Servers before Redis 7.0 replicate SCRIPT FLUSH, which would remove the scripts of Kiwi's own clients.
+  if (EqualsLower(args[0], "script") && args.size() > 1 && EqualsLower(args[1], "flush"))
+    return false;
   return !EqualsLower(args[0], "ping");
 }
 
 Status Replayer::Add(Command command, uint64_t position) {
   if (!TranslateCommand(&command)) return {};
-  if (skips_functions_ && EqualsLower(command[0], "function")) return {};
+  if (EqualsLower(command[0], "function")) {
+    ++commands_;
+    return on_function_(command);
+  }
   if (protects_databases_ && ChangesWholeDatabases(command[0])) {
     return {StatusCode::kInvalidArgument,
             "the source has run " + command[0] + ", which would also affect Kiwi's other keys"};
@@ -225,6 +232,7 @@ Status Replayer::Add(Command command, uint64_t position) {
     }
     KIWI_RETURN_IF_ERROR(pipeline_->CheckDatabase(db_));
     if (!continues) return {};
+    if (request_.commands == 1) request_.db = db_;  // Kiwi may lack the database before MULTI.
   }
   if (!continues) {
     request_ = {.commands = 0, .db = db_};
@@ -233,7 +241,7 @@ Status Replayer::Add(Command command, uint64_t position) {
   HoldExpiry(clock_->WallMs(), &command);
   const std::vector<std::string_view> args(command.begin(), command.end());
   AppendCommand(args, &request_.bytes);
-  AddKeyIds(db_, args, &request_.key_ids);
+  AddKeyIds(args, &request_.key_ids);
   if (pipeline_->sharded()) NoteSlot(command);
   ++request_.commands;
   ++commands_;
@@ -251,8 +259,9 @@ void Replayer::NoteSlot(const Command& command) {
   request_.slot = slot;
 }
 
-// A cluster with shards has only database 0.
+// All parts go to database 0, because a cluster with shards has no other.
 Status Replayer::SendApart(const Pipeline::Request& request) {
+  KIWI_RETURN_IF_ERROR(pipeline_->CheckDatabase(request.db));
   for (Command& command : DecodeCommands(request.bytes)) {
     if (FramesCommands(command[0])) continue;
     if (ChangesWholeDatabases(command[0]) || EqualsLower(command[0], "script")) {
@@ -263,15 +272,15 @@ Status Replayer::SendApart(const Pipeline::Request& request) {
       Pipeline::Request single{.slot = SlotOf(part)};
       const std::vector<std::string_view> args(part.begin(), part.end());
       AppendCommand(args, &single.bytes);
-      AddKeyIds(0, args, &single.key_ids);
+      AddKeyIds(args, &single.key_ids);
       KIWI_RETURN_IF_ERROR(pipeline_->Send(std::move(single)));
     }
   }
   return {};
 }
 
-void Replayer::Reset() {
-  db_ = 0;
+void Replayer::Reset(uint64_t db) {
+  db_ = db;
   request_ = {.commands = 0};
 }
 

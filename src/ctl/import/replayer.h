@@ -2,15 +2,16 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/clock.h"
 #include "base/status.h"
 #include "ctl/import/pipeline.h"
-#include "ctl/import/report.h"
 
 struct redisReader;
 
@@ -50,18 +51,19 @@ bool TranslateCommand(Command* command);
 // Sends commands to Kiwi in order, with held expiry times (held_expiry.h). Not thread-safe.
 class Replayer {
  public:
-  Replayer(ShardedPipeline* pipeline, ImportReport* report, Clock* clock)
-      : pipeline_(pipeline), report_(report), clock_(clock) {}
+  // Receives the FUNCTION commands, which are not sent to Kiwi.
+  using FunctionHandler = std::function<Status(const Command&)>;
+
+  Replayer(ShardedPipeline* pipeline, FunctionHandler on_function, Clock* clock)
+      : pipeline_(pipeline), on_function_(std::move(on_function)), clock_(clock) {}
 
   // Sends a command, or keeps it until its transaction is complete. `position` is where the command
   // ends; see Pipeline::position.
   Status Add(Command command, uint64_t position = 0);
   // Makes Add fail at FLUSHALL, FLUSHDB and SWAPDB. Use this if Kiwi also holds keys from elsewhere.
   void ProtectDatabases() { protects_databases_ = true; }
-  // Makes Add drop FUNCTION commands. Use this if another master of the same cluster supplies them.
-  void SkipFunctions() { skips_functions_ = true; }
-  // Starts again in database 0, and drops an incomplete transaction.
-  void Reset();
+  // Starts again in database `db`, and drops an incomplete transaction.
+  void Reset(uint64_t db = 0);
 
   bool in_transaction() const { return request_.commands > 0; }
   uint64_t db() const { return db_; }
@@ -74,14 +76,13 @@ class Replayer {
   Status SendApart(const Pipeline::Request& request);
 
   ShardedPipeline* const pipeline_;
-  ImportReport* const report_;
+  const FunctionHandler on_function_;
   Clock* const clock_;
   uint64_t db_ = 0;                           // The source's selected database.
   Pipeline::Request request_{.commands = 0};  // An incomplete transaction.
   bool scattered_ = false;                    // request_ needs SendApart.
   uint64_t commands_ = 0;
   bool protects_databases_ = false;
-  bool skips_functions_ = false;
 };
 
 }  // namespace kiwi::ctl

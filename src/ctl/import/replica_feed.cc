@@ -11,6 +11,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/hash.h"
 #include "base/numbers.h"
 #include "base/split_args.h"
 #include "base/text.h"
@@ -72,9 +73,10 @@ class ReplicationStream {
   void SendNewline();
 
   int fd() const { return client_->fd(); }
+  // Returns the offset that the master has reached. Fails if another server answers in its place.
+  Result<uint64_t> MasterOffset() const { return server_->MasterOffset(replication_id_); }
   // Returns the replication offset at the end of the last command taken.
   uint64_t offset() const { return begin_ + commands_.bytes(); }
-  bool within_command() const { return commands_.within_command(); }
 
  private:
   Status Connect();
@@ -101,7 +103,7 @@ Status ReplicationStream::Connect() {
                         client_ == nullptr ? server_->TakeConnection() : server_->Connect());
   KIWI_ASSIGN_OR_RETURN(const Value pong, client_->Command({"PING"}));
   if (pong.error) return Refused("PING", pong.text);
-  // The link announces no port, so Sentinels and the fence ignore it. Valkey sends hash fields that expire
+  // The link announces no port, so no Sentinel can promote it. Valkey sends hash fields that expire
   // only to replicas of version 9. Old servers refuse these options, and need none of them.
   KIWI_RETURN_IF_ERROR(client_->Command({"REPLCONF", "version", "9.1.0"}).status());
   return client_->Command({"REPLCONF", "capa", "eof", "capa", "psync2"}).status();
@@ -233,8 +235,8 @@ void ReplicationStream::Acknowledge(uint64_t offset) {
   (void)client_->Write(ack);  // The next read reports a broken connection.
 }
 
-// A master that sends only data closes the connection after them. A write would then reset the connection,
-// and discard the data that have not been read yet.
+// Sends nothing in rdb-only mode, where the master closes the connection after the RDB file. A write would then reset
+// the connection, and discard the bytes that have not been read yet.
 void ReplicationStream::SendNewline() {
   if (!only_data_) (void)client_->Write("\n");
 }
@@ -242,19 +244,11 @@ void ReplicationStream::SendNewline() {
 // --- The feed ---
 
 constexpr int64_t kSecondNs = 1'000'000'000;
-// A source that reports no offset counts as caught up after this much silence.
-constexpr int64_t kQuietNs = 2 * kSecondNs;
-// A source that owes changes counts as failed after this much silence.
+// CatchUp fails if the source still has changes to send, but is silent for this long.
 constexpr int64_t kStalledNs = 30 * kSecondNs;
 constexpr int kLateWritesSilenceMs = 10'000;
-// A source counts as ended after refusing this many connections in a row.
+// The feed gives up on a source that refuses this many connections in a row.
 constexpr int kRefusedConnections = 3;
-
-// Returns true if a failure to read the offset shows an outage, so that silence proves nothing.
-bool IsOutOfService(const Status& why, bool told_before) {
-  return why.code() == StatusCode::kUnavailable ||
-         (told_before && why.code() != StatusCode::kInvalidArgument);
-}
 
 bool ChangesData(const Command& command) {
   constexpr std::array<std::string_view, 7> kOthers = {"ping", "replconf", "select",  "multi",
@@ -274,7 +268,10 @@ class ReplicaFeed final : public Feed {
         stream_(context.server, context.stop, context.keep_alive) {}
 
   Status Open(std::string* refusal) {
-    return stream_.Synchronize(/*only_data=*/!context_.options->forwards_changes(), refusal);
+    const bool follows = context_.options->forwards_changes();
+    KIWI_RETURN_IF_ERROR(stream_.Synchronize(/*only_data=*/!follows, refusal));
+    // Only the offset can prove that Kiwi has caught up, so fail early without it.
+    return follows && refusal->empty() ? server_->MasterOffset().status() : Status();
   }
 
   Status Copy(FunctionRef<Status()> begin) override;
@@ -284,23 +281,22 @@ class ReplicaFeed final : public Feed {
   Status ReportLateWrites() override;
   void KeepAlive() override { stream_.SendNewline(); }
 
-  bool close() const override { return master_offset_ ? close_ : pipeline_->idle(); }
-  bool source_ended() const override { return source_ended_; }
+  bool close() const override { return close_; }
   uint64_t changes() const override { return changes_; }
 
  private:
   // Forwards the commands that have arrived, until the pipeline is full.
   Status ForwardAll();
+  // Fails if the server does not serve this slot. Its key would overwrite or delete the one that clients see.
+  Status CheckSlot(int slot) const;
   Status CountChange(const Command& command);
   // Returns true if the command deletes only keys or fields that expire about now. Call this before forwarding it.
   Result<bool> IsExpiry(const Command& command);
   // Acknowledges the position to the source, and prints the lag.
   void Report();
-  // Resumes a broken stream, or finds that the source has ended.
+  // Resumes a broken stream, or returns kAborted.
   Status Reconnect(const Status& why);
-  Status OnSourceEnded(bool within_command);
   void ReportWrite(const Command& command) const;
-  Result<uint64_t> AskOffset();
   bool Stopping() const { return *context_.stop; }
   // Returns the replication offset up to which Kiwi has executed the stream.
   uint64_t Position();
@@ -315,8 +311,6 @@ class ReplicaFeed final : public Feed {
   ReplicationStream stream_;
   std::optional<uint64_t> master_offset_;  // The last one that the source has reported.
   bool close_ = false;
-  bool has_caught_up_ = false;  // At least once, while the source answered.
-  bool source_ended_ = false;
   bool quiet_ = false;  // No write has come since CatchUpFully.
   uint64_t changes_ = 0;
   uint64_t settled_ = 0;  // The stream's offset when the pipeline was last idle.
@@ -330,10 +324,14 @@ Status ReplicaFeed::Copy(FunctionRef<Status()> begin) {
   Result<bool> more = reader.Next(&entry);
   if (more.ok()) KIWI_RETURN_IF_ERROR(begin());
   for (; more.ok() && *more; more = reader.Next(&entry)) {
+    if (entry.kind == rdb::FileEntry::Kind::kKey)
+      KIWI_RETURN_IF_ERROR(CheckSlot(KeySlot(entry.key)));
     KIWI_RETURN_IF_ERROR(context_.target->Add(std::exchange(entry, {})));
   }
   KIWI_RETURN_IF_ERROR(context_.target->Flush());
   KIWI_RETURN_IF_ERROR(more.status().WithContext("the data of the source"));
+  // A replica passes on its master's stream, which need not begin with a SELECT.
+  replayer_->Reset(reader.stream_db());
   return stream_.EndFile(reader.offset(), reader.rest());
 }
 
@@ -343,23 +341,24 @@ uint64_t ReplicaFeed::Position() {
 }
 
 Status ReplicaFeed::CatchUp() {
-  Result<uint64_t> goal = AskOffset();
+  Result<uint64_t> goal = stream_.MasterOffset();
   int64_t progress_ns = clock_->MonotonicNs();
-  while (!source_ended_) {
+  while (true) {
     const uint64_t before = stream_.offset();
     KIWI_RETURN_IF_ERROR(Step(10));
     if (goal.status().code() == StatusCode::kAborted) return goal.status();
+    if (goal.status().code() == StatusCode::kInvalidArgument) {
+      return {StatusCode::kAborted,
+              "Kiwi may lack the last writes: " + std::string(goal.status().message())};
+    }
     const int64_t now_ns = clock_->MonotonicNs();
-    const bool lost = !goal.ok() && IsOutOfService(goal.status(), master_offset_.has_value());
-    if (!lost && (stream_.offset() != before || !pipeline_->idle())) progress_ns = now_ns;
-    const bool complete =
-        goal.ok() ? stream_.offset() >= *goal : !lost && now_ns - progress_ns > kQuietNs;
-    if (complete && !replayer_->in_transaction()) break;
+    if (goal.ok() && (stream_.offset() != before || !pipeline_->idle())) progress_ns = now_ns;
+    if (goal.ok() && stream_.offset() >= *goal && !replayer_->in_transaction()) break;
     if (now_ns - progress_ns > kStalledNs) {
       return {StatusCode::kAborted,
               "the source does not send its last changes, so Kiwi lacks them"};
     }
-    if (lost) goal = AskOffset();
+    if (!goal.ok()) goal = stream_.MasterOffset();
   }
   return pipeline_->Flush();
 }
@@ -397,6 +396,7 @@ Status ReplicaFeed::ForwardAll() {
       KIWI_RETURN_IF_ERROR(pipeline_->Flush());
       stream_.Acknowledge(Position());
     } else {
+      KIWI_RETURN_IF_ERROR(CheckSlot(SlotOf(command)));
       KIWI_RETURN_IF_ERROR(CountChange(command));
       KIWI_RETURN_IF_ERROR(replayer_->Add(std::exchange(command, {}), stream_.offset()));
     }
@@ -404,8 +404,16 @@ Status ReplicaFeed::ForwardAll() {
   return {};
 }
 
-// A source that is not paused sends a deletion for each expiry. Telling these from writes costs a round trip to
-// Kiwi, so the feed does it only while it has to prove that the source is quiet.
+Status ReplicaFeed::CheckSlot(int slot) const {
+  if (slot < 0 || context_.slots.Contains(static_cast<uint16_t>(slot))) return {};
+  return {StatusCode::kInvalidArgument,
+          server_->address().address.ToString() + " has keys of slot " + std::to_string(slot) +
+              ", which it does not serve: the source moves slots, or an aborted move has left "
+              "them there (see docs/guides/migrate.md)"};
+}
+
+// Counts a write in changes_. While quiet_ is set, deletions caused by expiry do not count. Recognizing them costs a
+// round trip to Kiwi, so it is done only while the feed has to prove that the source takes no writes.
 Status ReplicaFeed::CountChange(const Command& command) {
   if (!ChangesData(command)) return {};
   if (quiet_) {
@@ -419,8 +427,8 @@ Result<bool> ReplicaFeed::IsExpiry(const Command& command) {
   if (command.size() < 2) return false;
   const uint64_t db = replayer_->db();
   if (EqualsLower(command[0], "del") || EqualsLower(command[0], "unlink")) {
-    KIWI_ASSIGN_OR_RETURN(
-        const auto keys, ReadKeyStates(pipeline_, db, {command.begin() + 1, command.end()}, {}, 0));
+    KIWI_ASSIGN_OR_RETURN(const auto keys,
+                          ReadKeyStates(pipeline_, db, {command.begin() + 1, command.end()}));
     return std::ranges::all_of(keys, [this](const KeyState& key) {
       return Difference({}, key, clock_->WallMs()).empty();
     });
@@ -435,21 +443,13 @@ Result<bool> ReplicaFeed::IsExpiry(const Command& command) {
          });
 }
 
-Result<uint64_t> ReplicaFeed::AskOffset() {
-  Result<uint64_t> offset = server_->MasterOffset();
-  if (offset.ok()) master_offset_ = *offset;
-  return offset;
-}
-
 void ReplicaFeed::Report() {
   const uint64_t position = Position();
   stream_.Acknowledge(position);  // After a diskless transfer, the stream starts only now.
   const bool reached = master_offset_ && position >= *master_offset_;
-  const Result<uint64_t> offset = AskOffset();
+  const Result<uint64_t> offset = server_->MasterOffset();
+  if (offset.ok()) master_offset_ = *offset;
   const bool was_close = std::exchange(close_, reached && offset.ok());
-  if (close() && (offset.ok() || offset.status().code() == StatusCode::kInvalidArgument)) {
-    has_caught_up_ = true;
-  }
   if (close_ == was_close && second_ns_ - reported_ns_ < kFeedReportNs) return;
   reported_ns_ = second_ns_;
   std::string line = context_.label + std::to_string(replayer_->commands()) + " commands followed";
@@ -464,61 +464,40 @@ void ReplicaFeed::Report() {
 
 Status ReplicaFeed::Reconnect(const Status& why) {
   PrintNote(std::string(why.message()) + "; connecting again");
-  const bool within_command = stream_.within_command();
   const int64_t broken_ns = clock_->MonotonicNs();
   int refused = 0;
   while (true) {
-    (void)AskOffset();  // Shows what is missing if the source ends before Resume.
     const Status status = stream_.Resume();
     if (status.ok() || status.code() == StatusCode::kAborted) return status;
     refused = NobodyListens(server_->address().address) ? refused + 1 : 0;
-    if (refused > 0 &&
-        (Stopping() || (refused >= kRefusedConnections && !context_.options->until_stopped))) {
-      return OnSourceEnded(within_command);
-    }
-    // A source that is just shutting down resets the connection, and refuses the next one.
-    const int64_t patience_ns = Stopping() ? kReconnectAtStopNs : kReconnectNs;
-    if ((Stopping() || !context_.options->until_stopped) &&
-        clock_->MonotonicNs() - broken_ns > patience_ns) {
-      return {StatusCode::kAborted, "the source cannot be reached, and may have changed since: " +
-                                        std::string(status.message())};
-    }
+    const int64_t waited_ns = clock_->MonotonicNs() - broken_ns;
+    const bool gives_up = Stopping()
+                              ? refused > 0 || waited_ns > kReconnectAtStopNs
+                              : !context_.options->until_stopped &&
+                                    (refused >= kRefusedConnections || waited_ns > kReconnectNs);
+    if (gives_up) return SourceLost(status);
     std::this_thread::sleep_for(std::chrono::seconds(1));
   }
 }
 
-Status ReplicaFeed::OnSourceEnded(bool within_command) {
-  if (server_->has_peers()) {
-    return {StatusCode::kAborted,
-            "this node of the source has ended, but the others may take writes: start the import "
-            "again from one of them, with --flush"};
-  }
-  if (!has_caught_up_ || within_command || replayer_->in_transaction() ||
-      stream_.offset() < master_offset_.value_or(0)) {
-    return {StatusCode::kAborted,
-            "the source ended before it had sent its last changes, so Kiwi lacks them"};
-  }
-  PrintNote("the source has ended; Kiwi has all that it sent");
-  source_ended_ = true;
-  return {};
-}
-
 Status ReplicaFeed::ReportLateWrites() {
   const Address& address = server_->address().address;
-  const Result<uint64_t> goal = server_->MasterOffset();
+  const Result<uint64_t> goal = stream_.MasterOffset();
   for (Command command;;) {
     const Result<bool> complete = stream_.NextCommand(&command);
     if (!complete.ok()) {
       const Status resumed = stream_.Resume();
-      if (resumed.code() == StatusCode::kAborted) {
+      if (resumed.ok()) continue;
+      if (resumed.code() == StatusCode::kAborted || (goal.ok() && stream_.offset() < *goal)) {
         return WritesUnknown(address, "cannot continue its replication stream");
       }
-      if (!resumed.ok()) return {};
-    } else if (*complete) {
+      return goal.status();
+    }
+    if (*complete) {
       if (ChangesData(command)) ReportWrite(command);
     } else if (!goal.ok() || stream_.offset() >= *goal) {
       stream_.Acknowledge(stream_.offset());
-      return {};
+      return goal.status();
     } else if (pollfd ready = {stream_.fd(), POLLIN, 0};
                poll(&ready, 1, kLateWritesSilenceMs) == 0) {
       return WritesUnknown(address, "does not send its last changes");

@@ -4,12 +4,12 @@
 #include <cstdint>
 #include <fstream>
 #include <set>
-#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "base/status.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
 
@@ -38,8 +38,28 @@ class ImportReport {
   uint64_t missing_ = 0;
 };
 
+// Excludes this user's other imports into the cluster until *lock is closed, or returns kBusy. Only the holder may
+// change Kiwi or the cluster's state files. I/O errors are warnings.
+Status LockCluster(const std::string& cluster_id, storage::Descriptor* lock, ImportReport* report);
+
+// Keeps this user's --unpause away from servers that a running import pauses. Locks last as long as the object, of
+// which a process may have only one. I/O errors are warnings. Not thread-safe.
+class ServerLocks {
+ public:
+  enum class Purpose { kPause, kUnpause };
+
+  explicit ServerLocks(ImportReport* report);
+
+  // Returns kBusy if another process has locked the server, unless both pause it.
+  Status Lock(const std::string& run_id, Purpose purpose);
+
+ private:
+  ImportReport* const report_;
+  storage::Descriptor file_;
+};
+
 // A set of lines that outlasts the import, in a file beside the journal. The file exists only while it has lines.
-// I/O errors are warnings. Not thread-safe.
+// A kill loses no earlier line. I/O errors are warnings. Not thread-safe.
 class StateFile {
  public:
   // Reads the file.
@@ -47,19 +67,20 @@ class StateFile {
 
   const std::string& path() const { return path_; }
   const std::set<std::string>& lines() const { return lines_; }
-  // Appends to the file, so that several imports may add lines at the same time.
   void Add(const std::string& line);
   void Erase(const std::string& line);
+  // Erases the lines that end with `suffix`, here and in all other files whose names start with `prefix`.
+  void EraseEverywhere(std::string_view prefix, std::string_view suffix);
 
  private:
-  void Write(const std::string& text, std::ios::openmode mode);
+  void WarnUnrecorded();
 
   ImportReport* const report_;
   const std::string path_;
   std::set<std::string> lines_;
 };
 
-// Records in a local file which keys, libraries and users have arrived (docs/decisions/067).
+// Records in a local file which keys have arrived from one source (docs/decisions/067).
 //
 // A key that Kiwi lacks after an interrupted import either never arrived, or a client has deleted it. The next
 // import must add only the first kind, and only this record tells them apart. The file is a sequence of ids.
@@ -67,37 +88,37 @@ class StateFile {
 class ImportJournal {
  public:
   using Id = uint64_t;
-  static Id KeyId(uint64_t db, std::string_view key);
-  static Id LibraryId(std::string_view code);
+  // Ignores the database, because MOVE, COPY and SWAPDB take keys to others.
+  static Id KeyId(std::string_view key);
 
   explicit ImportJournal(ImportReport* report) : report_(report) {}
 
-  // Opens the journal of the cluster with this ClusterFingerprint. If `resume` is false, it forgets earlier imports.
-  // The file holds `expected_keys` ids and a fixed reserve.
-  void Open(const std::string& fingerprint, bool resume, uint64_t expected_keys);
-  // Returns true if an earlier import has recorded `id`.
-  bool Had(Id id) const;
-  // Returns true if an earlier import has recorded the key, or has overflowed its journal.
-  bool MayHaveHad(uint64_t db, std::string_view key) const;
-  // Returns true if these rules are the user's last recorded ones, and an earlier import has recorded them.
-  bool HadUser(std::string_view name, std::span<const std::string> rules) const;
-  // Records and flushes the user's next version. A deleted user has no rules.
-  void AddUser(std::string_view name, std::span<const std::string> rules);
+  // Opens the journal of `source`, and reads those of all sources. If `resume` is false, it deletes them instead. The
+  // file holds `expected_keys` ids and a fixed reserve.
+  void Open(const std::string& cluster_id, const std::string& source, bool resume,
+            uint64_t expected_keys);
+  // Returns true if an earlier import from any source has recorded the key, or has overflowed its journal.
+  bool MayHaveHad(std::string_view key) const;
+  // Works like MayHaveHad, but only for this source.
+  bool MayHaveHadFromSource(std::string_view key) const;
+  // Returns true if an earlier import from this source has recorded keys.
+  bool resumes() const { return !own_.empty(); }
   // Buffers the id until Flush.
   void Add(Id id);
   void Flush();
-  // Deletes the file.
-  void Remove();
+  // Deletes this source's journal. Requires Open.
+  void Finish();
 
  private:
-  void Load();
-  uint64_t UserVersion(std::string_view name) const;
+  // Appends the file's ids to *ids.
+  void Load(const std::string& path, std::vector<Id>* ids);
 
   ImportReport* const report_;
   std::string path_;
   std::ofstream file_;
-  std::vector<Id> earlier_;  // Sorted.
-  std::multiset<Id> added_users_;
+  // Sorted ids of earlier imports, from this source and from the others.
+  std::vector<Id> own_;
+  std::vector<Id> others_;
   uint64_t ids_left_ = 0;
 };
 

@@ -42,6 +42,9 @@ constexpr int64_t kRescanRestNsMin = 1'000'000'000;
 
 using DbKey = std::pair<uint64_t, std::string>;
 
+// Returns the counter with which a write mark begins (ScanFeed::ReadWriteMark), or 0.
+uint64_t WriteCount(const std::string& mark) { return std::strtoull(mark.c_str(), nullptr, 10); }
+
 // Collects the names of changed keys from a server's keyspace notifications.
 class DirtyKeys {
  public:
@@ -50,7 +53,7 @@ class DirtyKeys {
     if (client_ != nullptr) return;
     Result<std::unique_ptr<Client>> client = server.Connect();
     if (!client.ok()) return;
-    // A managed service may hide which of the two forms is enabled.
+    // Subscribe to both kinds of channel, because a managed service may hide which one is enabled.
     const Result<Replies> replies =
         (*client)->Commands({{"PSUBSCRIBE", "__keyevent@*"}, {"PSUBSCRIBE", "__keyspace@*"}});
     if (replies.ok() && !std::ranges::all_of(*replies, &Value::error)) client_ = std::move(*client);
@@ -92,7 +95,7 @@ class DirtyKeys {
     std::string key(channel.substr(end + 3));
     if (channel.starts_with("__keyevent")) key.swap(text);
     if (text == "keymiss") return;  // Reads cause this event, including the feed's own.
-    // Many applications enable only these two events, which says nothing about the others.
+    // Many applications enable only the expired and evicted events, so these do not prove that writes are notified.
     if (text != "expired" && text != "evicted") heard_ = true;
     if (keys_.size() < kDirtyKeysMax) {
       keys_.emplace(db, std::move(key));
@@ -114,6 +117,7 @@ class ScanFeed final : public Feed {
         reads_(reads),
         server_(context.server),
         pipeline_(&context.target->pipeline()),
+        libraries_(&context.target->libraries()),
         report_(context.report),
         clock_(context.clock) {}
 
@@ -125,13 +129,10 @@ class ScanFeed final : public Feed {
   void KeepAlive() override { dirty_.Read(); }
 
   bool close() const override { return close_; }
-  // The last writes of a server that has ended cannot be found, so its end is an error.
-  bool source_ended() const override { return false; }
   uint64_t changes() const override { return changes_; }
 
  private:
   using Keys = std::vector<std::string>;
-  using Libraries = std::map<std::string, std::string>;
   // The version of a key that the feed has last written. A default Fingerprint stands for a missing key.
   struct Fingerprint {
     uint64_t payload_hash = 0;  // Cheap to compare, but changes with the source's encoding.
@@ -148,7 +149,7 @@ class ScanFeed final : public Feed {
   // Passes all keys of the server to `visit`, a page at a time.
   Status ScanAll(FunctionRef<Status(uint64_t db, const Keys&)> visit);
   Status CopyKeys(uint64_t db, const Keys& keys, FunctionRef<Status()> begin);
-  Status CopyLibraries();
+  Status ListLibraries();
 
   // Handles the notifications, and rescans if they have proven incomplete.
   Status RunRound();
@@ -177,20 +178,22 @@ class ScanFeed final : public Feed {
   const KeyReadOptions reads_;
   SourceServer* const server_;
   ShardedPipeline* const pipeline_;
+  LibraryCopier* const libraries_;
   ImportReport* const report_;
   Clock* const clock_;
 
   std::map<uint64_t, std::unordered_map<std::string, Fingerprint>> copied_;  // By database.
   std::set<DbKey> reported_;
-  Libraries libraries_;
   DirtyKeys dirty_;
   std::string process_;        // Identifies the server's process and role.
-  std::string scanned_mark_;   // The write mark before the last scan.
-  std::string verified_mark_;  // The write mark before the last rescan of Verify.
+  std::string scanned_mark_;   // ReadWriteMark() before the last scan.
+  std::string verified_mark_;  // ReadWriteMark() before the last rescan by Verify.
   uint64_t scan_ = 0;          // The number of the current or last scan.
   uint64_t changes_ = 0;
   bool verified_ = false;  // Verify has succeeded once.
+  bool is_replica_ = false;
   bool after_cutover_ = false;
+  bool reported_unknown_key_ = false;
   bool close_ = false;
   int64_t next_round_ns_ = 0;
   int64_t next_rescan_ns_ = 0;
@@ -210,9 +213,7 @@ Status ScanFeed::Retry(FunctionRef<Status()> attempt) {
                               ? waited_ns > kReconnectAtStopNs
                               : waited_ns > kReconnectNs && !context_.options->until_stopped;
     if (gives_up || NobodyListens(server_->address().address)) {
-      return {StatusCode::kAborted,
-              "the source cannot be reached, so Kiwi may lack its last writes: " +
-                  std::string(status.message())};
+      return SourceLost(status);
     }
     std::this_thread::sleep_for(std::chrono::milliseconds(200));
     status = attempt();
@@ -230,7 +231,8 @@ Result<std::string> ScanFeed::ReadWriteMark() {
                   "without PSYNC, the import needs INFO: " + info.text);
   }
   const auto field = [&info](std::string_view name) { return InfoField(info.text, name); };
-  // Kvrocks has no run_id, and a node of Kiwi has the same data in every role.
+  // Detect a restart or a failover. process_id is included because Kvrocks has no run_id. The role of a Kiwi node is
+  // left out, because the node has the same data in every role.
   const std::string process =
       field("run_id") + " " + field("process_id") + (server_->is_kiwi() ? "" : field("role"));
   if (process_.empty()) process_ = process;
@@ -239,12 +241,12 @@ Result<std::string> ScanFeed::ReadWriteMark() {
                   server_->address().address.ToString() +
                       " has restarted or failed over, so it may have taken writes that Kiwi lacks");
   }
-  server_->NotePeers(info.text);
   KIWI_RETURN_IF_ERROR(server_->CheckLink(info.text));
+  is_replica_ = server_->IsReplica(info.text);
   if (!field("kvrocks_version").empty()) return field("sequence");
   const std::string changes = field("rdb_changes_since_last_save");
   if (changes.empty() || server_->is_kiwi()) return std::string();
-  // Saving resets the counter.
+  // A save resets rdb_changes_since_last_save, so include the time and the number of saves.
   return changes + " " + field("rdb_last_save_time") + " " + field("rdb_saves");
 }
 
@@ -278,15 +280,14 @@ Status ScanFeed::Copy(FunctionRef<Status()> begin) {
     KIWI_RETURN_IF_ERROR(
         ScanAll([&](uint64_t db, const Keys& keys) { return CopyKeys(db, keys, begin); }));
     KIWI_RETURN_IF_ERROR(begin());
-    return CopyLibraries();
+    return ListLibraries();
   };
   KIWI_RETURN_IF_ERROR(Retry(copy));
   return context_.target->Flush();
 }
 
 Status ScanFeed::CopyKeys(uint64_t db, const Keys& keys, FunctionRef<Status()> begin) {
-  KIWI_ASSIGN_OR_RETURN(const auto states,
-                        ReadKeyStates(server_, db, keys, reads_, clock_->WallMs()));
+  KIWI_ASSIGN_OR_RETURN(const auto states, ReadKeyStates(server_, db, keys, reads_));
   KIWI_RETURN_IF_ERROR(begin());
   for (size_t i = 0; i < keys.size(); ++i) {
     const KeyState& state = states[i];
@@ -303,14 +304,14 @@ Status ScanFeed::CopyKeys(uint64_t db, const Keys& keys, FunctionRef<Status()> b
   return {};
 }
 
-Status ScanFeed::CopyLibraries() {
-  KIWI_ASSIGN_OR_RETURN(const Value allowed, server_->Ask(0, {"FUNCTION", "LIST"}));
-  if (IsError(allowed, {"NOPERM"})) report_->Warn("no functions are copied: " + allowed.text);
-  KIWI_ASSIGN_OR_RETURN(libraries_, FunctionLibraries(server_));
-  for (const auto& [name, code] : libraries_) {
-    KIWI_RETURN_IF_ERROR(context_.target->Add(
-        rdb::FileEntry{.kind = rdb::FileEntry::Kind::kLibrary, .value = code}));
+Status ScanFeed::ListLibraries() {
+  if (context_.lists_libraries) {
+    KIWI_ASSIGN_OR_RETURN(libraries_->of(context_.index), FunctionLibraries(server_, "the source"));
+    return {};
   }
+  libraries_->Disown();
+  // A server that lacks PEXPIRETIME is older than functions, too.
+  if (!reads_.durations) report_->Warn("no functions are copied: the source refuses FUNCTION LIST");
   return {};
 }
 
@@ -338,7 +339,7 @@ Status ScanFeed::RunRound() {
                         "reading all keys; set notify-keyspace-events to EA if you can");
     KIWI_RETURN_IF_ERROR(Rescan());
     scanned_mark_ = mark;
-    // Rescans occupy the source for at most half of the time.
+    // Rest at least as long as the rescan took, so that rescans load the source for at most half of the time.
     const int64_t now_ns = clock_->MonotonicNs();
     next_rescan_ns_ = now_ns + std::max(kRescanRestNsMin, now_ns - updated_ns);
   }
@@ -373,15 +374,25 @@ Status ScanFeed::ReportLateWrites() {
   // The keys can no longer be read, so the notifications are the only evidence.
   dirty_.Read();
   for (const DbKey& key : dirty_.keys()) ReportLate(key);
-  return {};
+  return status;
 }
 
 // The first call always rescans, so a server whose counter never moves cannot hide earlier writes.
 Status ScanFeed::Verify() {
   KIWI_ASSIGN_OR_RETURN(const std::string mark, ReadWriteMark());
+  const uint64_t found = changes_ + reported_.size();
   KIWI_RETURN_IF_ERROR(UpdateDirtyKeys());
   if (!mark.empty() && mark == verified_mark_) return {};
   KIWI_RETURN_IF_ERROR(Rescan());
+  // Writes can leave all values as they were, such as a push and a pop. Only the counter reveals them. A replica also
+  // counts the keys that its master expires.
+  if (verified_ && !is_replica_ && found == changes_ + reported_.size() &&
+      WriteCount(mark) > WriteCount(verified_mark_)) {
+    ++changes_;
+    if (after_cutover_ && !std::exchange(reported_unknown_key_, true))
+      report_->Miss("a write to an unknown key on " + server_->address().address.ToString(),
+                    kLateWrite);
+  }
   verified_mark_ = mark;
   verified_ = true;
   return {};
@@ -425,9 +436,10 @@ Status ScanFeed::UpdateAll(const std::set<DbKey>& keys) {
   return {};
 }
 
-// Each key is written once before the final Flush, so the pipeline may repeat and reorder the writes.
+// The pipeline may safely repeat and reorder the writes, because each key is written at most once before the Flush at
+// the end of this function.
 Status ScanFeed::Update(uint64_t db, const Keys& keys) {
-  KIWI_ASSIGN_OR_RETURN(auto states, ReadKeyStates(server_, db, keys, reads_, clock_->WallMs()));
+  KIWI_ASSIGN_OR_RETURN(auto states, ReadKeyStates(server_, db, keys, reads_));
   Keys changed;
   std::vector<KeyState> wanted;
   for (size_t i = 0; i < keys.size(); ++i) {
@@ -440,8 +452,9 @@ Status ScanFeed::Update(uint64_t db, const Keys& keys) {
       if (payload_hash != 0) copied_[db][keys[i]].scan = scan_;
       continue;
     }
-    // The import may have released the expiry times by now. Copying a key would hold its time again, which
-    // is only undone if the copy counts as a change.
+    // After Verify, copy only keys that a client has written. The import may have released the expiry times by now
+    // (held_expiry.h). A copy would hold the key's time again, and only a copy that counts in changes_ leads to another
+    // release.
     if (verified_ && !WasWritten(old, state, DigestOf(state))) continue;
     if (after_cutover_) {
       ReportLate({db, keys[i]});
@@ -452,7 +465,7 @@ Status ScanFeed::Update(uint64_t db, const Keys& keys) {
   }
   if (changed.empty()) return {};
   KIWI_RETURN_IF_ERROR(context_.replayer->Add({"SELECT", std::to_string(db)}));
-  KIWI_ASSIGN_OR_RETURN(const auto in_kiwi, ReadKeyStates(pipeline_, db, changed, {}, 0));
+  KIWI_ASSIGN_OR_RETURN(const auto in_kiwi, ReadKeyStates(pipeline_, db, changed));
   for (size_t i = 0; i < changed.size(); ++i) {
     KIWI_RETURN_IF_ERROR(Replace({db, changed[i]}, std::move(wanted[i]), in_kiwi[i]));
   }
@@ -475,24 +488,13 @@ Status ScanFeed::Replace(const DbKey& key, KeyState wanted, const KeyState& in_k
 }
 
 Status ScanFeed::UpdateLibraries() {
-  KIWI_ASSIGN_OR_RETURN(Libraries libraries, FunctionLibraries(server_));
-  std::map<std::string, Command> commands;
-  for (const auto& [name, code] : libraries_) {
-    if (!libraries.contains(name)) commands[name] = {"FUNCTION", "DELETE", name};
-  }
-  for (const auto& [name, code] : libraries) {
-    if (libraries_[name] != code) commands[name] = {"FUNCTION", "LOAD", "REPLACE", code};
-  }
-  libraries_ = std::move(libraries);
-  for (auto& [name, command] : commands) {
-    ++changes_;
-    if (after_cutover_) {
-      report_->Miss("a change of the library " + name, kLateWrite);
-    } else {
-      KIWI_RETURN_IF_ERROR(context_.replayer->Add(std::move(command)));
-    }
-  }
-  return after_cutover_ ? Status() : pipeline_->Flush();
+  const Libraries old = libraries_->of(context_.index);
+  KIWI_RETURN_IF_ERROR(ListLibraries());
+  if (old == libraries_->of(context_.index)) return {};
+  ++changes_;
+  if (!after_cutover_) return libraries_->Copy();
+  report_->Miss("a change of the function libraries", kLateWrite);
+  return {};
 }
 
 // --- Fingerprints ---
@@ -511,7 +513,7 @@ void ScanFeed::Record(uint64_t db, const std::string& key, const KeyState& state
   }
 }
 
-// A time that is derived from a duration varies with the latency of the read.
+// Allows a tolerance for expiry times that were computed from PTTL, because they vary with the latency of the read.
 bool ScanFeed::SameExpiry(int64_t a_ms, int64_t b_ms) const {
   if (a_ms == 0 || b_ms == 0 || !reads_.durations) return a_ms == b_ms;
   return std::abs(a_ms - b_ms) <= kExpiryToleranceMs / 2;

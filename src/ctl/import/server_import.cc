@@ -44,12 +44,17 @@ class Comparison {
   struct Options {
     // Returns true if a key in Kiwi stems from the source, which must then have it too. If null, the
     // comparison does not look at the keys that only Kiwi has.
-    std::function<bool(uint64_t db, const std::string& key)> is_imported;
+    std::function<bool(const std::string& key)> is_imported;
+    // Skips the keys that fail is_imported. They belong to other sources, and a shard would answer MOVED.
+    bool merges = false;
     // With `durations`, the source is older than Redis 7.0 and also replicates durations. Keys in Kiwi then
     // expire later by the import's lag, which the comparison corrects.
     KeyReadOptions reads;
+    const LibraryCopier* libraries = nullptr;  // Null unless the source lists its libraries.
     // Runs before each page of keys. Its error ends the comparison.
     std::function<Status(uint64_t compared)> on_page;
+    // With `reads.durations`, a key that the source lacks counts as expired if it is due in Kiwi within this time.
+    int64_t lag_ms_max = 0;
   };
 
   Comparison(Queryable* source, Queryable* kiwi, Options options, ImportReport* report,
@@ -60,10 +65,12 @@ class Comparison {
         report_(report),
         clock_(clock) {}
 
-  // Reports each difference. Expiry times in Kiwi must still be held. kNetwork means that the source
-  // has ended, and kInvalidArgument that a server has refused a command.
+  // Reports each difference. Expiry times in Kiwi must still be held. kInvalidArgument means that a
+  // server has refused a command.
   Status Run();
   uint64_t compared() const { return compared_; }
+  // Returns false until the source has answered its first reads. Kiwi is not asked before that.
+  bool begun() const { return begun_; }
 
  private:
   using Keys = std::vector<std::string>;
@@ -73,13 +80,14 @@ class Comparison {
   Status CompareKeysThatSourceLacks(uint64_t db, const Keys& keys);
   Status CorrectExpiries(uint64_t db, const Keys& keys, const std::vector<KeyState>& theirs,
                          std::vector<KeyState>* ours);
-  Status CompareLibraries(Queryable* source);
+  Status CompareLibraries();
 
   Queryable* const source_;
   Queryable* const kiwi_;
   const Options options_;
   ImportReport* const report_;
   Clock* const clock_;
+  bool begun_ = false;
   uint64_t compared_ = 0;
   uint64_t only_in_kiwi_ = 0;  // Keys that do not count as differences.
 };
@@ -87,6 +95,7 @@ class Comparison {
 Status Comparison::Run() {
   KIWI_RETURN_IF_ERROR(source_->ForEachPart(
       [this](Queryable* part) { return ForEachPage(part, &Comparison::CompareKeys); }));
+  begun_ = true;
   if (options_.is_imported) {
     KIWI_RETURN_IF_ERROR(kiwi_->ForEachPart([this](Queryable* part) {
       return ForEachPage(part, &Comparison::CompareKeysThatSourceLacks);
@@ -95,7 +104,7 @@ Status Comparison::Run() {
   if (only_in_kiwi_ > 0) {
     report_->Warn(fmt::format("Kiwi keeps {} keys that the source lacks", only_in_kiwi_));
   }
-  return source_->ForEachPart([this](Queryable* part) { return CompareLibraries(part); });
+  return options_.libraries != nullptr ? CompareLibraries() : Status();
 }
 
 Status Comparison::ForEachPage(Queryable* server,
@@ -116,9 +125,9 @@ Status Comparison::ForEachPage(Queryable* server,
 }
 
 Status Comparison::CompareKeys(uint64_t db, const Keys& keys) {
-  KIWI_ASSIGN_OR_RETURN(const auto theirs,
-                        ReadKeyStates(source_, db, keys, options_.reads, clock_->WallMs()));
-  KIWI_ASSIGN_OR_RETURN(auto ours, ReadKeyStates(kiwi_, db, keys, {}, 0));
+  KIWI_ASSIGN_OR_RETURN(const auto theirs, ReadKeyStates(source_, db, keys, options_.reads));
+  begun_ = true;
+  KIWI_ASSIGN_OR_RETURN(auto ours, ReadKeyStates(kiwi_, db, keys));
   if (options_.reads.durations) KIWI_RETURN_IF_ERROR(CorrectExpiries(db, keys, theirs, &ours));
   for (size_t i = 0; i < keys.size(); ++i) {
     const std::string difference =
@@ -131,13 +140,18 @@ Status Comparison::CompareKeys(uint64_t db, const Keys& keys) {
 
 Status Comparison::CompareKeysThatSourceLacks(uint64_t db, const Keys& keys) {
   std::vector<Command> commands;
-  for (const std::string& key : keys) commands.push_back({"EXISTS", key});
+  for (const std::string& key : keys) {
+    if (!options_.merges || options_.is_imported(key)) commands.push_back({"EXISTS", key});
+  }
+  if (commands.empty()) return {};
   KIWI_ASSIGN_OR_RETURN(const Replies exists, source_->AskAll(db, commands));
   Keys lacking;
-  for (size_t i = 0; i < keys.size(); ++i) {
-    if (!exists[i].integer || exists[i].number() != 0) continue;
-    if (options_.is_imported(db, keys[i])) {
-      lacking.push_back(keys[i]);
+  for (size_t i = 0; i < commands.size(); ++i) {
+    if (exists[i].error)
+      return {StatusCode::kInvalidArgument, "EXISTS was refused: " + exists[i].text};
+    if (exists[i].number() != 0) continue;
+    if (const std::string& key = commands[i][1]; options_.is_imported(key)) {
+      lacking.push_back(key);
     } else {
       ++only_in_kiwi_;
     }
@@ -150,8 +164,11 @@ Status Comparison::CorrectExpiries(uint64_t db, const Keys& keys,
                                    std::vector<KeyState>* ours) {
   std::vector<Command> commands;
   std::vector<std::pair<size_t, int64_t>> corrections;  // Each command's key index and time.
+  const int64_t due_ms = clock_->WallMs() + options_.lag_ms_max + kExpiryToleranceMs;
   for (size_t i = 0; i < keys.size(); ++i) {
-    // A paused source hides the keys that have expired, and sends no DEL for them.
+    // Treat a key that the source lacks as expired: a paused source hides expired keys, and sends no DEL for them.
+    // Kiwi's time is late by at most the import's lag, so a key with a later time has not expired.
+    if (theirs[i].payload.empty() && (*ours)[i].expires_at_ms > due_ms) continue;
     const int64_t wanted_ms = theirs[i].payload.empty() ? 1 : theirs[i].expires_at_ms;
     if (wanted_ms == 0 || (*ours)[i].expires_at_ms - kExpiryToleranceMs / 2 <= wanted_ms) continue;
     corrections.emplace_back(i, wanted_ms);
@@ -166,11 +183,19 @@ Status Comparison::CorrectExpiries(uint64_t db, const Keys& keys,
   return {};
 }
 
-Status Comparison::CompareLibraries(Queryable* source) {
-  KIWI_ASSIGN_OR_RETURN(const auto theirs, FunctionLibraries(source));
-  KIWI_ASSIGN_OR_RETURN(auto ours, FunctionLibraries(kiwi_));
-  for (const auto& [name, code] : theirs) {
-    if (ours[name] != code) report_->Miss("the library " + name, "Kiwi lacks this version of it");
+Status Comparison::CompareLibraries() {
+  KIWI_ASSIGN_OR_RETURN(Libraries ours, FunctionLibraries(kiwi_, "Kiwi"));
+  Libraries extra = ours;
+  KIWI_RETURN_IF_ERROR(source_->ForEachPart([&](Queryable* part) -> Status {
+    KIWI_ASSIGN_OR_RETURN(const Libraries theirs, FunctionLibraries(part, "the source"));
+    for (const auto& [name, code] : theirs) {
+      if (ours[name] != code) report_->Miss("the library " + name, "Kiwi lacks this version of it");
+      extra.erase(name);
+    }
+    return {};
+  }));
+  for (const auto& [name, code] : extra) {
+    if (options_.libraries->IsOurs(code)) report_->Miss("the library " + name, "only Kiwi has it");
   }
   return {};
 }
@@ -184,9 +209,15 @@ using Feeds = std::vector<std::unique_ptr<Feed>>;
 class CutoverWatch {
  public:
   // `fence` must be committed, and Kiwi must have all that `feeds` and `users` have found so far. `users` may be null.
-  CutoverWatch(const Feeds* feeds, UserCopier* users, SourceFence* fence, ImportReport* report,
-               Clock* clock)
-      : feeds_(feeds), users_(users), fence_(fence), report_(report), clock_(clock) {}
+  // `feeds` has one feed for each server of `source`.
+  CutoverWatch(SourceCluster* source, const Feeds* feeds, UserCopier* users, SourceFence* fence,
+               ImportReport* report, Clock* clock)
+      : source_(source),
+        feeds_(feeds),
+        users_(users),
+        fence_(fence),
+        report_(report),
+        clock_(clock) {}
 
   // Returns once no application is connected to the source, or after one last look once `stop` is set. Without
   // `wait`, it looks only once. Returns kAborted if the source may have taken writes that it cannot list.
@@ -195,17 +226,22 @@ class CutoverWatch {
  private:
   // Describes the clients that have not moved yet, or returns an empty string.
   Result<std::string> Look();
+  // Takes the result of a look at a server. Notes a failure that may pass in unwatched_, and returns kAborted for others.
+  Status NoteLook(const Address& server, const Status& status);
 
+  SourceCluster* const source_;
   const Feeds* const feeds_;
   UserCopier* const users_;
   SourceFence* const fence_;
   ImportReport* const report_;
   Clock* const clock_;
   std::map<Address, uint64_t> reported_changes_;
+  Status unwatched_;  // Why the last look was incomplete.
 };
 
 constexpr auto kLookPeriod = std::chrono::milliseconds(250);
-// Required time without clients. A client that connects for each request is missed by most looks.
+// The source must be without clients for this long, because a single check would usually miss a client that connects
+// for each request.
 constexpr int64_t kNoClientsNs = 1'000'000'000;
 constexpr int64_t kRemindNs = 10'000'000'000;
 
@@ -214,7 +250,9 @@ Status CutoverWatch::Run(bool wait, const std::atomic<bool>& stop) {
   int64_t remind_ns = seen_ns;
   while (true) {
     const bool last = !wait || stop;
-    KIWI_ASSIGN_OR_RETURN(const std::string remaining, Look());
+    KIWI_ASSIGN_OR_RETURN(std::string remaining, Look());
+    if (last) KIWI_RETURN_IF_ERROR(unwatched_);
+    if (remaining.empty()) remaining = unwatched_.message();
     const int64_t now_ns = clock_->MonotonicNs();
     if (remaining.empty() && (last || now_ns - seen_ns >= kNoClientsNs)) {
       PrintLine("No client is left on the source");
@@ -234,17 +272,34 @@ Status CutoverWatch::Run(bool wait, const std::atomic<bool>& stop) {
   }
 }
 
+Status CutoverWatch::NoteLook(const Address& server, const Status& status) {
+  if (status.ok() || status.code() == StatusCode::kAborted) return status;
+  const Status unknown =
+      WritesUnknown(server, "cannot be watched (" + std::string(status.message()) + ")");
+  if (status.code() != StatusCode::kNetwork && status.code() != StatusCode::kUnavailable)
+    return unknown;
+  // Stopping the source is one way to move its clients, so a closed port is no error.
+  if (NobodyListens(server)) {
+    report_->Warn(server.ToString() +
+                  " refuses connections and counts as stopped; keep it stopped. Its last writes "
+                  "and changes of users are unknown");
+  } else {
+    unwatched_ = unknown;
+  }
+  return {};
+}
+
 Result<std::string> CutoverWatch::Look() {
-  // Stopping the source is one way to move its clients, so a server that is away is no error.
+  unwatched_ = {};
   if (const Status renewed = fence_->Renew();
       !renewed.ok() && renewed.code() != StatusCode::kNetwork) {
     report_->Warn(std::string(renewed.message()));
   }
-  for (const auto& feed : *feeds_) KIWI_RETURN_IF_ERROR(feed->ReportLateWrites());
+  for (size_t i = 0; i < feeds_->size(); ++i) {
+    KIWI_RETURN_IF_ERROR(
+        NoteLook(source_->servers()[i].address().address, (*feeds_)[i]->ReportLateWrites()));
+  }
   std::string remaining;
-  const auto add = [&remaining](const std::string& text) {
-    remaining += (remaining.empty() ? "" : "; ") + text;
-  };
   for (const SourceFence::ServerState& server : fence_->States()) {
     const std::string name = server.address.ToString();
     if (const uint64_t before = std::exchange(reported_changes_[server.address], server.changes);
@@ -255,15 +310,14 @@ Result<std::string> CutoverWatch::Look() {
     if (server.status.code() == StatusCode::kConfig) {
       return WritesUnknown(server.address, "has restarted without its pause");
     }
-    if (server.status.code() == StatusCode::kNetwork && NobodyListens(server.address)) continue;
-    if (!server.status.ok()) {
-      add(std::string(server.status.message()));
-    } else if (!server.clients.empty()) {
-      add(name + " has " + std::to_string(server.clients.size()) + " clients, such as " +
-          server.clients.front());
-    }
+    KIWI_RETURN_IF_ERROR(NoteLook(server.address, server.status));
+    if (!server.status.ok() || server.clients.empty()) continue;
+    remaining += fmt::format("{}{} has {} clients, such as {}", remaining.empty() ? "" : "; ", name,
+                             server.clients.size(), server.clients.front());
   }
-  if (users_ != nullptr) users_->ReportLateChanges();
+  if (users_ != nullptr) {
+    KIWI_RETURN_IF_ERROR(NoteLook(source_->first().address().address, users_->ReportLateChanges()));
+  }
   return remaining;
 }
 
@@ -278,7 +332,8 @@ std::string AdviceWhenClose(const ImportOptions& options) {
 }
 
 Status CannotFence(const Status& why) {
-  if (why.ok()) return why;
+  // kAborted means that the source has changed, which leaves nothing to correct.
+  if (why.ok() || why.code() == StatusCode::kAborted) return why;
   return {why.code(),
           fmt::format("cannot stop all writes to the source: {}. Correct that, or stop its "
                       "writers yourself and use --follow instead of --cutover",
@@ -305,7 +360,7 @@ class ServerImport {
  private:
   // Sets info_ and in_cluster_.
   Status ReadSourceInfo();
-  void MakeFence();
+  void MakeFence(bool whole_cluster);
   // Checks both sides, and changes neither.
   Status Check();
   // Refuses a source that cannot be imported in the requested way.
@@ -314,6 +369,8 @@ class ServerImport {
   Status CheckIsMaster(const std::string& info) const;
   // Refuses a cutover unless the whole source can be fenced.
   Status CheckFence();
+  // Fails if a replica has left the source's replication tree. A cutover fences the others.
+  Status CheckReplicas();
   Status CheckUsers(const std::string& default_password);
   // Reports the users that the first master lacks and another one has.
   Status CheckOtherUsers();
@@ -321,18 +378,17 @@ class ServerImport {
   // Appends a replica feed to feeds_, or a scan feed if the server refuses PSYNC.
   Status OpenFeed(SourceServer* server);
   Status CopyData(SourceServer* server);
-  // Deletes the libraries that an earlier import has copied and the source has deleted since.
-  Status DeleteStaleLibraries();
   Status Follow();
   Status CatchUp();
   Status CatchUpFully();
-  Status UpdateUsers();
+  // Copies the changes of users. Only the `last` call fails if the source does not list them.
+  Status UpdateUsers(bool last);
   // Keeps the feeds' connections alive while the import is busy elsewhere.
   void KeepAlive();
 
-  // Fails if another import has finished, or if a signal or the end of the source has cancelled the cutover.
+  // Fails if a signal has cancelled the cutover.
   Status CheckNotStopped() const;
-  // Proves that Kiwi has everything, and that the source takes no more writes.
+  // Checks that Kiwi has all data of the source, and that the source takes no more writes.
   Status Verify();
   // Pause and ObserveQuiet catch up for the last time, and set final_changes_.
   Status Pause();
@@ -340,14 +396,11 @@ class ServerImport {
   Status Compare();
   // Fails if the source has taken a write since final_changes_ was set.
   Status CheckNoWrites();
-  // Starts the long pause, after proving that the short one had no gap and that Kiwi has everything.
+  // Fails if the source has taken a write, failed over or moved a slot since Pause.
+  Status CheckPauseHeld();
+  // Pauses the source for 24 hours. Leaves it serving unless the short pause has held until then.
   Status Commit();
 
-  // Returns the list of the users or libraries that imports have copied from this source to this cluster.
-  StateFile CopiedFrom(const char* kind) const {
-    return {fmt::format("{}-{}-{}", kind, target_->cluster_id(), address_.address.ToString()),
-            report_};
-  }
   uint64_t Changes() const;
   KeyReadOptions SourceReads() const;
   bool Arrived() const { return report_->missing() == 0 || options_.keep_going; }
@@ -357,8 +410,6 @@ class ServerImport {
   bool SourceIsKvrocks() const { return !InfoField(info_, "kvrocks_version").empty(); }
   // Returns true if the import leaves out other masters of the source.
   bool SourceIsShard() const { return in_cluster_ && options_.only_this_node; }
-  // The end of one of several masters is an error, so only a single source can have ended.
-  bool SourceEnded() const { return !feeds_.empty() && feeds_.front()->source_ended(); }
   // Returns true if all keys in Kiwi come from this import.
   bool OwnsAllKeys() const { return target_->starts_empty() && !SourceIsShard(); }
 
@@ -369,70 +420,104 @@ class ServerImport {
   ImportReport* const report_;
   Clock* const clock_;
   SourceCluster source_;
+  ReplicaTracker replicas_;
   Feeds feeds_;  // One for each server whose copy has begun.
   size_t scan_feeds_ = 0;
   std::optional<SourceFence> fence_;  // Only for --cutover and --unpause.
-  std::optional<StateFile> copied_users_;
   std::unique_ptr<UserCopier> users_;
-  std::set<std::string>
-      source_names_;  // The addresses and ids by which a later import recognises the source.
-  std::optional<std::map<std::string, std::string>> libraries_;  // The source's, if it lists them.
+  // The addresses and ids by which a later import recognises the source.
+  std::set<std::string> source_names_;
+  bool lists_libraries_ = false;
   std::string info_;  // The named server's INFO before the import.
   bool in_cluster_ = false;
   bool paused_ = false;
+  int64_t began_ns_ = 0;
   uint64_t final_changes_ = 0;
 };
 
 Status ServerImport::Run() {
+  began_ns_ = clock_->MonotonicNs();
   KIWI_RETURN_IF_ERROR(Check());
   target_->SetKeepAlive([this] { KeepAlive(); });
   Status status;
   for (SourceServer& server : source_.servers()) {
     if (status.ok()) status = CopyData(&server);
+    for (SourceServer& idle : source_.servers()) idle.DropClosedConnection();
   }
+  if (status.ok()) status = target_->libraries().Copy();
   if (status.ok() && follows()) status = Follow();
   if (status.ok() && follows()) status = Verify();
-  if (status.ok() && !SourceEnded()) status = source_.CheckUnchanged();
+  if (status.ok()) status = source_.CheckUnchanged();
   if (status.ok() && !follows()) {
     report_->Warn(
-        "nothing was compared, and later writes to the source are missing (see --cutover)");
+        std::string("nothing was compared, and later writes to the source are missing") +
+        (source_.several() ? ". Keys of slots that moved meanwhile can be missing too" : "") +
+        "; only --follow and --cutover compare");
   }
-  // Ending the target can take minutes, and only a cutover that may still succeed needs the pause meanwhile.
+  // Release the source now unless the cutover can still succeed, because ImportTarget::End can take minutes.
   if (paused_ && (!status.ok() || !Arrived())) fence_->Release();
   if (const Status ended = target_->End(); status.ok()) status = ended;
-  if (status.ok() && follows()) status = UpdateUsers();  // A pause does not stop ACL changes.
+  // A pause does not stop ACL changes.
+  if (status.ok() && follows()) status = UpdateUsers(/*last=*/true);
   if (status.ok() && users_) status = users_->CopyAll();
+  if (status.ok() && follows() && !options_.cutover) status = CheckReplicas();
   if (status.ok() && options_.cutover && Arrived()) status = Commit();
   target_->SetKeepAlive({});
   const bool finished = status.ok() && follows() && Arrived();
-  if (finished) target_->RecordMigration(source_names_);
+  if (finished) {
+    // Replicas may have attached since Check, and the first PSYNC changes a master's replication id.
+    source_names_.merge(replicas_.Names());
+    if (fence_) source_names_.merge(fence_->Names());
+    target_->RecordMigration(source_names_);
+  }
+  if (status.ok()) target_->Finish();
   if (!paused_) return status;
   if (!finished) {
     fence_->Release();
-    PrintNote(fmt::format("no cutover: this import's pause of the source ends within {} seconds",
-                          kHoldMs / 1000));
+    PrintNote(
+        fmt::format("no cutover: this import's short pause of the source ends within {} seconds",
+                    kHoldMs / 1000));
     return status;
   }
   Report({{"cutover", true}});
   PrintEvent("The source holds back writes for 24 hours: clients can move to Kiwi",
              {{"event", "clients_can_move"}});
-  return CutoverWatch(&feeds_, users_.get(), &*fence_, report_, clock_)
+  return CutoverWatch(&source_, &feeds_, users_.get(), &*fence_, report_, clock_)
       .Run(!options_.no_watch, signals_->stop);
 }
 
 Status ServerImport::Unpause() {
   Status found = ReadSourceInfo();
-  MakeFence();
+  if (!in_cluster_ || SourceIsShard()) KIWI_RETURN_IF_ERROR(CheckIsMaster(info_));
+  MakeFence(/*whole_cluster=*/false);
   if (!fence_->recorded()) {
     KIWI_RETURN_IF_ERROR(found);
-    KIWI_RETURN_IF_ERROR(CheckIsMaster(info_));
     report_->Warn(
         "this machine has no record of a cutover from this address, so servers that are not "
         "connected to the source now may stay paused");
   }
   if (found.ok()) found = fence_->Survey(source_.servers());
-  // The record tells whether a server that cannot be reached was paused.
+  if (in_cluster_ && !SourceIsShard() && !fence_->States().empty())
+    found = fence_->IncludeCluster();
+  // Ignore unreachable servers here: Recall fails for those that the fence's record lists as paused.
   if (fence_->recorded() && found.code() == StatusCode::kNetwork) found = {};
+  if (const Status recalled = fence_->Recall(); found.ok()) found = recalled;
+  // Leave the Sentinels alone if no server can be released, or they would fail over from a paused master.
+  if (fence_->States().empty())
+    KIWI_RETURN_IF_ERROR(found.WithContext("the source may still be paused"));
+  // Other shards may have had cutovers of their own, and their clients may write to Kiwi.
+  if (options_.only_this_node && fence_->HasOutsiders()) {
+    fence_->DropOutsiders();
+    if (fence_->States().empty()) {
+      return {StatusCode::kUnavailable,
+              "cannot tell which servers belong to this one; name a running master"};
+    }
+  }
+  std::string plan = "--unpause releases these servers:";
+  for (const auto& server : fence_->States()) plan += " " + server.address.ToString();
+  KIWI_RETURN_IF_ERROR(Confirm(plan, options_.yes || !fence_->HasOutsiders(),
+                               "add --yes, or --only-this-node for one master and its replicas"));
+  if (signals_->stop) return {StatusCode::kAborted, "stopped; the source stays paused"};
   const Status undone = fence_->Undo();
   KIWI_RETURN_IF_ERROR(
       (found.ok() ? undone : found).WithContext("a part of the source may still be paused"));
@@ -457,12 +542,12 @@ Status ServerImport::ReadSourceInfo() {
   return {};
 }
 
-void ServerImport::MakeFence() {
-  fence_.emplace(address_,
-                 SourceFence::Options{.is_kiwi = SourceIsKiwi(),
-                                      .whole_cluster = in_cluster_ && !SourceIsShard(),
-                                      .stop = &signals_->stop},
-                 report_);
+void ServerImport::MakeFence(bool whole_cluster) {
+  fence_.emplace(
+      address_,
+      SourceFence::Options{
+          .is_kiwi = SourceIsKiwi(), .whole_cluster = whole_cluster, .stop = &signals_->stop},
+      report_);
 }
 
 Status ServerImport::Check() {
@@ -472,7 +557,7 @@ Status ServerImport::Check() {
   const std::string password = as_default ? login.password : "";
   KIWI_RETURN_IF_ERROR(target_->Connect(password));
   if (in_cluster_ && !SourceIsShard()) KIWI_RETURN_IF_ERROR(source_.FindMasters(SourceIsKiwi()));
-  ImportNeeds needs{.replays = follows()};
+  ImportNeeds needs{.source = address_.address.ToString(), .is_server = true, .replays = follows()};
   for (SourceServer& server : source_.servers()) {
     KIWI_ASSIGN_OR_RETURN(const Value own, in_cluster_ ? server.Ask(0, {"INFO"})
                                                        : Result<Value>(Value{.text = info_}));
@@ -483,24 +568,30 @@ Status ServerImport::Check() {
       needs.keys += keys;
     }
   }
-  KIWI_RETURN_IF_ERROR(target_->CheckNotMigrated(source_names_));
+  std::set<std::string> names = source_names_;
+  // A promoted or restarted server remembers the replication id under which it got its data.
+  names.insert(InfoField(info_, "master_replid2"));
+  KIWI_RETURN_IF_ERROR(target_->CheckNotMigrated(names));
   if (options_.cutover) {
-    MakeFence();
+    MakeFence(/*whole_cluster=*/in_cluster_ && !SourceIsShard());
     KIWI_RETURN_IF_ERROR(CheckFence());
+  } else if (follows()) {
+    KIWI_RETURN_IF_ERROR(CheckReplicas());
   }
   KIWI_RETURN_IF_ERROR(target_->Check(needs));
   if (SourceIsShard()) {
-    report_->Warn("the source belongs to a cluster; each master needs an import of its own");
+    report_->Warn(
+        "the source belongs to a cluster; each master needs an import of its own, and "
+        "a slot that moves before the last one ends can lose its keys");
   }
   if (SourceIsKvrocks()) {
     report_->Warn(
         "Kvrocks orders the bits of bitmaps differently, so BITFIELD reads other numbers in Kiwi");
   }
   if (!options_.skip_users) KIWI_RETURN_IF_ERROR(CheckUsers(password));
-  KIWI_ASSIGN_OR_RETURN(const Value listed, source_.Ask(0, {"FUNCTION", "LIST"}));
-  if (listed.list) {
-    KIWI_ASSIGN_OR_RETURN(libraries_, FunctionLibraries(&source_));
-  }
+  const Status listed = FunctionLibraries(&source_, "the source").status();
+  if (listed.code() != StatusCode::kInvalidArgument) KIWI_RETURN_IF_ERROR(listed);
+  lists_libraries_ = listed.ok();
   PrintNote("waiting for the source to send about " + std::to_string(needs.keys) + " keys");
   return {};
 }
@@ -520,7 +611,13 @@ Status ServerImport::CheckSource(SourceServer* source, const std::string& info) 
   if (is_target) {
     return {StatusCode::kInvalidArgument, "the source is this cluster itself, or a replica of it"};
   }
-  source->NotePeers(info);
+  if (follows() && !InfoField(info, "min_slaves_good_slaves").empty()) {
+    report_->Warn(
+        "the source may count this import as a replica; raise min-replicas-to-write by one while "
+        "it follows");
+  }
+  // No replica can replace a node of Kiwi.
+  if (follows() && !SourceIsKiwi()) replicas_.Track(source, info);
   if (SourceIsKiwi() && follows()) KIWI_RETURN_IF_ERROR(source->MasterOffset().status());
   KIWI_RETURN_IF_ERROR(CheckIsMaster(info));
   if (source->IsReplica(info)) {
@@ -531,16 +628,21 @@ Status ServerImport::CheckSource(SourceServer* source, const std::string& info) 
 
 Status ServerImport::CheckFence() {
   KIWI_RETURN_IF_ERROR(CannotFence(fence_->Survey(source_.servers())));
+  KIWI_RETURN_IF_ERROR(CannotFence(CheckReplicas()));
   return CannotFence(fence_->SurveySentinels());
 }
 
+Status ServerImport::CheckReplicas() {
+  KIWI_ASSIGN_OR_RETURN(const auto replicas, replicas_.Verify(report_));
+  return fence_ ? fence_->Include(replicas) : Status();
+}
+
 Status ServerImport::CheckUsers(const std::string& default_password) {
-  copied_users_.emplace(CopiedFrom("users"));
   users_ = std::make_unique<UserCopier>(
-      &source_, &target_->pipeline(), &target_->journal(), &*copied_users_,
-      UserCopier::Options{.default_password = default_password,
-                          .channels_are_open = SourceIsBefore(6, 2),
-                          .replace = options_.replace},
+      &source_, &target_->pipeline(), OpenUserRecord(target_->cluster_id(), report_),
+      UserCopier::Options{.source_name = address_.address.ToString(),
+                          .default_password = default_password,
+                          .channels_are_open = SourceIsBefore(6, 2)},
       report_);
   KIWI_RETURN_IF_ERROR(users_->Check());
   return source_.several() ? CheckOtherUsers() : Status();
@@ -550,6 +652,11 @@ Status ServerImport::CheckOtherUsers() {
   std::set<std::string> known;
   for (SourceServer& server : source_.servers()) {
     KIWI_ASSIGN_OR_RETURN(const Value users, server.Ask(0, {"ACL", "LIST"}));
+    if (users.error && !known.empty()) {
+      KIWI_RETURN_IF_ERROR(report_->Refuse(
+          "the users of " + server.address().address.ToString() + " (see --skip-users)",
+          users.text));
+    }
     for (const Value& line : users.items) {
       const std::string user = line.text.substr(0, line.text.find(' ', line.text.find(' ') + 1));
       if (!known.insert(user).second || &server == &source_.first()) continue;
@@ -580,21 +687,26 @@ bool ServerImport::SourceIsBefore(int major, int minor) const {
 KeyReadOptions ServerImport::SourceReads() const {
   return {.durations = SourceIsBefore(7, 0),
           .dump = !SourceIsKvrocks(),
-          .plain_reads = scan_feeds_ > 0};
+          .plain_reads = scan_feeds_ > 0,
+          .clock = clock_};
 }
 
 Status ServerImport::OpenFeed(SourceServer* server) {
   Replayer* const replayer = feeds_.empty() ? &target_->replayer() : target_->AddReplayer();
-  if (!feeds_.empty()) replayer->SkipFunctions();
-  if (!OwnsAllKeys() || source_.several()) replayer->ProtectDatabases();
+  if (source_.several() || options_.only_this_node) replayer->ProtectDatabases();
   FeedContext context{.options = &options_,
                       .stop = &signals_->stop,
                       .server = server,
+                      .index = feeds_.size(),
                       .target = target_,
                       .replayer = replayer,
                       .report = report_,
                       .clock = clock_,
+                      .lists_libraries = lists_libraries_,
                       .keep_alive = [this] { KeepAlive(); }};
+  if (in_cluster_ && !SourceIsKiwi()) {
+    KIWI_ASSIGN_OR_RETURN(context.slots, ReadServedSlots(server));
+  }
   if (source_.several()) context.label = server->address().address.ToString() + ": ";
   if (!source_.several()) context.advice = AdviceWhenClose(options_);
   std::string refusal;
@@ -616,34 +728,11 @@ Status ServerImport::CopyData(SourceServer* server) {
   KIWI_RETURN_IF_ERROR(OpenFeed(server));
   return feeds_.back()->Copy([this] {
     if (target_->begun()) return Status();
-    KIWI_RETURN_IF_ERROR(target_->CheckNotMigrated(source_names_));
     KIWI_RETURN_IF_ERROR(target_->Begin());
-    KIWI_RETURN_IF_ERROR(DeleteStaleLibraries());
+    if (!OwnsAllKeys()) target_->replayer().ProtectDatabases();
+    if (users_ && target_->starts_afresh()) users_->AllowOverwrite();
     return users_ ? users_->Copy() : Status();
   });
-}
-
-// The record identifies a library by its code, so a version that was loaded into Kiwi itself stays.
-Status ServerImport::DeleteStaleLibraries() {
-  if (!libraries_) return {};
-  const auto id_of = [](const std::string& code) {
-    return std::to_string(ImportJournal::LibraryId(code));
-  };
-  StateFile copied = CopiedFrom("libraries");
-  KIWI_ASSIGN_OR_RETURN(const auto in_kiwi, FunctionLibraries(&target_->pipeline()));
-  for (const auto& [name, code] : in_kiwi) {
-    if (libraries_->contains(name)) continue;
-    if (!copied.lines().contains(id_of(code))) {
-      report_->Warn("Kiwi keeps its library " + name + ", which the source lacks");
-      continue;
-    }
-    KIWI_ASSIGN_OR_RETURN(const Value reply,
-                          target_->pipeline().Ask(0, {"FUNCTION", "DELETE", name}));
-    if (reply.error) return report_->Refuse("the removal of the library " + name, reply.text);
-    copied.Erase(id_of(code));
-  }
-  for (const auto& [name, code] : *libraries_) copied.Add(id_of(code));
-  return {};
 }
 
 Status ServerImport::Follow() {
@@ -657,18 +746,16 @@ Status ServerImport::Follow() {
   target_->Summarize();
   // A scan writes whole keys, which is idempotent. Replicated commands are not.
   target_->pipeline().SetRepeatable(scan_feeds_ == feeds_.size());
-  // A feed waits only for its own server, so several must take turns quickly.
+  // Feed::Step waits only for its own server, so keep the wait short if several feeds take turns.
   const int64_t wait_ms = source_.several() ? 2 : 200;
   const auto cutover_is_due = [this] {
     return options_.cutover && (!options_.follow || signals_->cut_over);
   };
   int64_t users_due_ns = 0;
-  for (bool was_close = false;
-       !signals_->stop && !SourceEnded() && !(was_close && cutover_is_due());) {
-    KIWI_RETURN_IF_ERROR(target_->CheckNotMigrated(source_names_));
+  for (bool was_close = false; !signals_->stop && !(was_close && cutover_is_due());) {
     if (const int64_t now_ns = clock_->MonotonicNs(); now_ns >= users_due_ns) {
       users_due_ns = now_ns + kUsersIntervalNs;
-      KIWI_RETURN_IF_ERROR(UpdateUsers());
+      KIWI_RETURN_IF_ERROR(UpdateUsers(/*last=*/false));
     }
     for (const auto& feed : feeds_) KIWI_RETURN_IF_ERROR(feed->Step(wait_ms));
     const bool close = std::ranges::all_of(feeds_, &Feed::close);
@@ -699,25 +786,14 @@ uint64_t ServerImport::Changes() const {
 }
 
 Status ServerImport::CheckNotStopped() const {
-  KIWI_RETURN_IF_ERROR(target_->CheckNotMigrated(source_names_));
-  if (!options_.cutover) return {};
-  if (signals_->stop) return {StatusCode::kAborted, "stopped before the cutover"};
-  if (!SourceEnded()) return {};
-  return {StatusCode::kAborted,
-          "the source has ended before the cutover, and takes writes if it starts again"};
+  if (!options_.cutover || !signals_->stop) return {};
+  return {StatusCode::kAborted, "stopped before the cutover"};
 }
 
 Status ServerImport::Verify() {
   KIWI_RETURN_IF_ERROR(options_.cutover ? Pause() : ObserveQuiet());
-  const Status compared = Compare();
+  KIWI_RETURN_IF_ERROR(Compare());
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
-  if (compared.code() == StatusCode::kUnavailable) return compared;
-  if (!compared.ok()) report_->Warn("nothing was compared: " + std::string(compared.message()));
-  for (SourceServer& server : source_.servers()) {
-    // The fence has made this check for a cutover.
-    if (!paused_ && !SourceEnded())
-      KIWI_RETURN_IF_ERROR(server.FindFormerReplicas(report_).status());
-  }
   return CheckNoWrites();
 }
 
@@ -725,12 +801,12 @@ Status ServerImport::Pause() {
   KIWI_RETURN_IF_ERROR(CheckFence());
   KIWI_RETURN_IF_ERROR(CatchUp());  // The check takes time, which must not lengthen the pause.
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
+  paused_ = true;  // A failed Hold may have paused some servers.
   KIWI_RETURN_IF_ERROR(CannotFence(fence_->Hold()));
-  paused_ = true;
   PrintNote("the source holds back writes now");
   KIWI_RETURN_IF_ERROR(CatchUpFully());
-  // Kiwi still commits the writes that it has admitted before its pause. If one takes longer than this
-  // waits, CheckNoWrites notices it.
+  // A Kiwi source still commits the writes that it accepted before the pause, so wait until they stop arriving.
+  // CheckNoWrites notices any that come after this loop.
   constexpr int kRoundsMax = 20;
   for (int round = 0; SourceIsKiwi() && round < kRoundsMax; ++round) {
     const uint64_t before = Changes();
@@ -742,7 +818,7 @@ Status ServerImport::Pause() {
   return {};
 }
 
-// The comparison of a small source is too short to reveal a writer.
+// Fails if the source takes a write within one second. The comparison alone may be too short to reveal a writer.
 Status ServerImport::ObserveQuiet() {
   KIWI_RETURN_IF_ERROR(CatchUpFully());
   final_changes_ = Changes();
@@ -760,30 +836,42 @@ Status ServerImport::CheckNoWrites() {
                 "unless clients write to Kiwi, and stop the writers before you press Ctrl-C"};
 }
 
+Status ServerImport::CheckPauseHeld() {
+  Status fenced = CheckReplicas();
+  if (fenced.ok()) fenced = fence_->Check();
+  KIWI_RETURN_IF_ERROR(CheckNoWrites());
+  KIWI_RETURN_IF_ERROR(CannotFence(fenced));
+  return source_.CheckUnchanged();
+}
+
 Status ServerImport::Commit() {
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
-  const Status fenced = fence_->Check();
-  if (const Status held = CheckNoWrites(); !held.ok()) {
-    fence_->Release();
+  Status status = CheckPauseHeld();
+  if (status.ok()) status = CheckNotStopped();
+  if (status.ok()) {
+    // Announce the long pause first, so that even kill -9 cannot leave one that the operator does not know of.
+    PrintNote(
+        "pausing the source for 24 hours, and the failover of its Sentinels, if any; kiwi-ctl "
+        "import --unpause undoes that");
+    const bool paused_before = fence_->HasEarlierCommit();  // Undo would lift its pause too.
+    status = CannotFence(fence_->Commit());
+    // Only this check proves the cutover: until now, the pause could lapse and a Sentinel could promote a replica.
+    if (status.ok()) status = CheckPauseHeld();
+    if (!status.ok() && (paused_before || !fence_->Undo().ok()))
+      PrintNote("a part of the source may stay paused: see --unpause");
+  }
+  if (status.ok()) return status;
+  fence_->Release();
+  if (Changes() != final_changes_)
     (void)target_->End();  // The late writes may have brought held times.
-    return held;
-  }
-  KIWI_RETURN_IF_ERROR(CannotFence(fenced));
-  KIWI_RETURN_IF_ERROR(source_.CheckUnchanged());
-  KIWI_RETURN_IF_ERROR(CheckNotStopped());
-
-  // Announce the long pause first, so that even kill -9 cannot leave one that the operator does not know of.
-  PrintNote("pausing the source for 24 hours; kiwi-ctl import --unpause undoes that");
-  if (const Status committed = fence_->Commit(); !committed.ok()) {
-    if (!fence_->Undo().ok()) PrintNote("a part of the source may stay paused: see --unpause");
-    return CannotFence(committed);
-  }
-  return {};
+  return status;
 }
 
 Status ServerImport::Compare() {
-  if (SourceEnded()) return {StatusCode::kNetwork, "the source has ended"};
-  if (options_.skip_compare) return {StatusCode::kInvalidArgument, "--skip-compare was given"};
+  if (options_.skip_compare) {
+    report_->Warn("nothing was compared: --skip-compare was given");
+    return {};
+  }
   constexpr int64_t kShowNs = 2'000'000'000;
   int64_t shown_ns = clock_->MonotonicNs();
   const auto show = [&](uint64_t compared) {
@@ -793,29 +881,56 @@ Status ServerImport::Compare() {
     }
     return CheckNotStopped();
   };
-  Comparison::Options options{.is_imported = nullptr, .reads = SourceReads(), .on_page = show};
-  // Imports of several nodes share the journal, so it cannot tell whose key it lists.
-  if (OwnsAllKeys() || !options_.only_this_node) {
-    options.is_imported = [this](uint64_t db, const std::string& key) {
-      return OwnsAllKeys() || target_->journal().MayHaveHad(db, key);
+  Comparison::Options options{.is_imported = nullptr,
+                              .merges = options_.only_this_node && !OwnsAllKeys(),
+                              .reads = SourceReads(),
+                              .libraries = lists_libraries_ ? &target_->libraries() : nullptr,
+                              .on_page = show};
+  // A key that Kiwi had before may hold a client's write, so it must not expire early.
+  if (target_->starts_empty()) options.lag_ms_max = (clock_->MonotonicNs() - began_ns_) / 1'000'000;
+  const ImportJournal& journal = target_->journal();
+  if (!options.merges) {
+    options.is_imported = [&](const std::string& key) {
+      return OwnsAllKeys() || journal.MayHaveHad(key);
     };
+  } else if (journal.resumes()) {
+    options.is_imported = [&](const std::string& key) { return journal.MayHaveHadFromSource(key); };
+  }
+  if (options.merges && !target_->starts_empty()) {
+    report_->Warn(
+        "Kiwi keeps the keys that the source lacks, and lists only those that an import with "
+        "--only-this-node has copied from this address");
   }
   Comparison comparison(&source_, &target_->pipeline(), std::move(options), report_, clock_);
   const uint64_t missing = report_->missing();
-  KIWI_RETURN_IF_ERROR(comparison.Run());
+  const Status status = comparison.Run();
+  // A source may forbid the reads altogether. Any other error leaves the result open.
+  if (status.code() == StatusCode::kInvalidArgument && !comparison.begun()) {
+    report_->Warn("nothing was compared: " + std::string(status.message()));
+    return {};
+  }
+  if (!status.ok()) {
+    return {StatusCode::kAborted,
+            "the comparison did not finish: " + std::string(status.message())};
+  }
   PrintLine(fmt::format("{} keys compared, {} differences", comparison.compared(),
                         report_->missing() - missing));
   return {};
 }
 
-Status ServerImport::UpdateUsers() {
+Status ServerImport::UpdateUsers(bool last) {
   if (!users_) return {};
-  users_->Refresh();
+  if (const Status read = users_->Refresh(); !read.ok()) {
+    const std::string text =
+        "cannot read the users of the source, so Kiwi may keep revoked rights: " +
+        std::string(read.message());
+    if (last) return {StatusCode::kAborted, text};
+    report_->Warn(text);
+  }
   return users_->Copy();
 }
 
 void ServerImport::KeepAlive() {
-  if (SourceEnded()) return;
   for (const auto& feed : feeds_) feed->KeepAlive();
 }
 

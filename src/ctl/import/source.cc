@@ -1,6 +1,7 @@
 #include "ctl/import/source.h"
 
 #include <netdb.h>
+#include <poll.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -138,6 +139,12 @@ Result<std::unique_ptr<Client>> SourceServer::Connect() const {
   return std::move(connection.client);
 }
 
+// No reply is due between calls, so a readable connection is one that the server has closed.
+void SourceServer::DropClosedConnection() {
+  if (client_ == nullptr) return;
+  if (pollfd ready = {client_->fd(), POLLIN, 0}; poll(&ready, 1, 0) > 0) client_ = nullptr;
+}
+
 Result<std::unique_ptr<Client>> SourceServer::TakeConnection() {
   if (client_ == nullptr) return Connect();
   return std::move(client_);
@@ -148,7 +155,7 @@ Result<std::string> SourceServer::RecognizeKiwi() {
   if (status.error) {
     return Status(StatusCode::kInvalidArgument, "the source refused RAFT.STATUS: " + status.text);
   }
-  members_ = std::max<size_t>(status["members"].items.size(), 1);
+  is_kiwi_ = true;
   source_.identity = KiwiIdentity(status);
   return ClusterFingerprint(status);
 }
@@ -176,7 +183,7 @@ Result<Replies> SourceServer::AskOnce(uint64_t db, const std::vector<Command>& c
   return replies;
 }
 
-// The connection keeps its consistency, so the comparison does not read stale data either.
+// LINEARIZABLE stays set on the connection, so the later comparison does not read stale data either.
 Status SourceServer::AwaitCluster() {
   KIWI_ASSIGN_OR_RETURN(const Replies replies,
                         AskAll(0, {{"CLIENT", "CONSISTENCY", "LINEARIZABLE"}, {"DBSIZE"}}));
@@ -195,45 +202,129 @@ Status SourceServer::CheckLink(const std::string& info) const {
           "the source is a replica that has lost its master, so it may lack writes"};
 }
 
-void SourceServer::NotePeers(const std::string& info) {
-  if (IsReplica(info)) AssumePeers();
-  for (const Member& replica : ListReplicas(info)) NoteReplica(replica.address);
-}
-
-Result<std::vector<SourceAddress>> SourceServer::FindFormerReplicas(ImportReport* report) {
-  std::vector<SourceAddress> found;
-  if (is_kiwi() || replicas_.empty()) return found;  // No replica can replace a node of Kiwi.
-  KIWI_ASSIGN_OR_RETURN(const Value info, Ask(0, {"INFO", "replication"}));
-  std::set<Address> unlisted = replicas_;
-  for (const Member& replica : ListReplicas(info.text)) unlisted.erase(replica.address);
-  for (const Address& address : unlisted) {
-    const SourceAddress replica{.address = address, .connect = source_.connect};
-    const Result<Value> reply = SourceServer(replica).Ask(0, {"INFO", "replication"});
-    const std::string role = reply.ok() ? InfoField(reply->text, "role") : "";
-    if (role == "slave") {
-      found.push_back(replica);
-    } else if (reply.ok() || reply.status().code() == StatusCode::kInvalidArgument) {
-      return Status(StatusCode::kAborted, std::string(role.empty() ? "cannot ask whether " : "") +
-                                              "a failover has promoted " + address.ToString() +
-                                              ", which may take writes that Kiwi lacks");
-    } else {
-      report->Warn("the replica " + address.ToString() + " is away; keep it stopped");
-    }
-  }
-  return found;
-}
-
-Result<uint64_t> SourceServer::MasterOffset() {
+Result<uint64_t> SourceServer::MasterOffset(std::string_view stream_id) {
   if (is_kiwi()) KIWI_RETURN_IF_ERROR(AwaitCluster());
   KIWI_ASSIGN_OR_RETURN(const Value info, Ask(0, {"INFO", "replication"}));
-  NotePeers(info.text);
   KIWI_RETURN_IF_ERROR(CheckLink(info.text));
+  if (const std::string id = InfoField(info.text, "master_replid");
+      !stream_id.empty() && !id.empty() && id != stream_id) {
+    return Status(StatusCode::kUnavailable, "the source has begun another replication stream");
+  }
   uint64_t offset = 0;
   if (!ParseUint64(InfoField(info.text, "master_repl_offset"), &offset)) {
     return Status(StatusCode::kInvalidArgument,
                   "cannot read the replication offset of the source: " + info.text.substr(0, 100));
   }
   return offset;
+}
+
+// --- ReplicaTracker ---
+
+ReplicaTracker::~ReplicaTracker() {
+  std::vector<std::thread> threads;
+  {
+    const MutexLock lock(mu_);
+    ending_ = true;
+    threads.swap(threads_);
+  }
+  ended_.NotifyAll();
+  for (std::thread& thread : threads) thread.join();
+}
+
+void ReplicaTracker::Track(SourceServer* root, const std::string& info) {
+  roots_.push_back(root);
+  const MutexLock lock(mu_);
+  connect_ = root->address().connect;
+  Note(info, /*is_root=*/true);
+  threads_.emplace_back(&ReplicaTracker::PollUntilEnd, this, root->address(), /*is_root=*/true);
+}
+
+std::vector<Member> ReplicaTracker::Note(const std::string& info, bool is_root) {
+  const std::string stream = InfoField(info, "master_replid");
+  if (is_root && !InfoField(info, "role").empty()) streams_.insert(stream);
+  if (ending_ || !streams_.contains(stream)) return {};
+  std::vector<Member> listed = ListReplicas(info);
+  for (const Member& replica : listed) {
+    if (std::ranges::count(replicas_, replica.address) > 0) continue;
+    replicas_.push_back(replica.address);
+    threads_.emplace_back(&ReplicaTracker::PollUntilEnd, this,
+                          SourceAddress{replica.address, connect_}, /*is_root=*/false);
+  }
+  return listed;
+}
+
+void ReplicaTracker::PollUntilEnd(const SourceAddress& address, bool is_root) {
+  SourceServer server(address);
+  while (true) {
+    const Result<Value> info = server.Ask(0, {"INFO", "replication"});
+    const MutexLock lock(mu_);
+    if (info.ok()) Note(info->text, is_root);
+    if (!ending_) ended_.WaitFor(mu_, std::chrono::seconds(1));
+    if (ending_) return;
+  }
+}
+
+Result<std::vector<SourceAddress>> ReplicaTracker::Verify(ImportReport* report) {
+  std::set<Address> listed;
+  std::set<std::string> root_ids;
+  for (SourceServer* root : roots_) {
+    KIWI_ASSIGN_OR_RETURN(const Value info, root->Ask(0, {"INFO"}));
+    root_ids.insert(InfoField(info.text, "run_id"));
+    const MutexLock lock(mu_);
+    for (const Member& member : Note(info.text, /*is_root=*/true)) listed.insert(member.address);
+  }
+  root_ids.erase("");
+  run_ids_.insert(root_ids.begin(), root_ids.end());
+
+  std::vector<SourceAddress> found;
+  std::vector<Address> refusing;
+  for (size_t next = 0;; ++next) {  // The list grows meanwhile.
+    SourceAddress replica;
+    {
+      const MutexLock lock(mu_);
+      if (next == replicas_.size()) break;
+      replica = {replicas_[next], connect_};
+    }
+    const std::string name = replica.address.ToString();
+    const Result<Value> reply = SourceServer(replica).Ask(0, {"INFO"});
+    const std::string info = reply.ok() ? reply->text : "";
+    const std::string role = InfoField(info, "role");
+    const std::string stream = InfoField(info, "master_replid");
+    if (role.empty() && (reply.ok() || reply.status().code() == StatusCode::kInvalidArgument)) {
+      refusing.push_back(replica.address);
+    }
+    // Behind NAT, the address that a replica announces can lead to its master.
+    if (role.empty() || (role != "slave" && root_ids.contains(InfoField(info, "run_id")))) {
+      report->Warn("cannot ask the replica " + name +
+                   "; if it was promoted, Kiwi lacks its writes. If it is stopped, keep it so");
+      continue;
+    }
+    const MutexLock lock(mu_);
+    if (role != "slave" || !streams_.contains(stream)) {
+      return Status(StatusCode::kAborted,
+                    (role != "slave" ? "a failover has promoted " + name
+                                     : name + " has the data of another master") +
+                        ", which may take writes that Kiwi lacks");
+    }
+    for (const Member& member : Note(info, /*is_root=*/false)) listed.insert(member.address);
+    found.push_back(replica);
+    run_ids_.insert(InfoField(info, "run_id"));
+  }
+  for (const Address& address : refusing) {
+    if (listed.contains(address)) continue;
+    return Status(StatusCode::kAborted, "cannot ask whether a failover has promoted " +
+                                            address.ToString() +
+                                            ", which may take writes that Kiwi lacks");
+  }
+  return found;
+}
+
+std::set<std::string> ReplicaTracker::Names() {
+  std::set<std::string> names = run_ids_;
+  const MutexLock lock(mu_);
+  names.insert(streams_.begin(), streams_.end());
+  for (const Address& replica : replicas_) names.insert(replica.ToString());
+  return names;
 }
 
 // --- SourceCluster ---
@@ -245,7 +336,7 @@ Result<ListedNode> ParseListedNode(const std::string& line) {
   ListedNode node;
   std::string flags;
   std::string word;
-  words >> node.id >> node.endpoint >> flags >> node.master >> word >> word >> word >> word;
+  words >> node.id >> node.endpoint >> flags >> node.master >> word >> word >> node.epoch >> word;
   node.myself = flags.find("myself") != std::string::npos;
   node.connected = word == "connected" && flags.find("fail") == std::string::npos;
   while (words >> word) {
@@ -270,9 +361,22 @@ Result<std::vector<ListedNode>> ListNodes(SourceServer* server) {
   return ParseClusterNodes(reply.text);
 }
 
+// Returns a text that changes if slots move away from the server and back. `owner` is its master, or itself.
+Result<std::string> ReadSlotEpoch(SourceServer* server, const ListedNode& owner, bool is_kiwi) {
+  if (!is_kiwi) return owner.epoch;
+  // Kiwi's config epoch is its term, so use the name of its newest migration.
+  KIWI_RETURN_IF_ERROR(server->AwaitCluster());
+  KIWI_ASSIGN_OR_RETURN(const Value list, server->Ask(0, {"CLUSTER", "GETSLOTMIGRATIONS"}));
+  if (list.error) {
+    return Status(StatusCode::kInvalidArgument,
+                  "the source refuses CLUSTER GETSLOTMIGRATIONS: " + list.text);
+  }
+  return list.items.empty() ? std::string() : list.items.front()["name"].text;
+}
+
 }  // namespace
 
-// A certificate usually names the host, and not its IP address.
+// With TLS, prefers the node's host name to its IP address, because a certificate usually names the host.
 Member ListedNode::AsMember(bool tls) const {
   const std::string plain = endpoint.substr(0, endpoint.find_first_of("@,"));
   const size_t colon = std::min(plain.rfind(':'), plain.size());
@@ -297,6 +401,19 @@ Result<std::vector<ListedNode>> ParseClusterNodes(const std::string& text) {
   return nodes;
 }
 
+Result<shard::SlotSet> ReadServedSlots(SourceServer* server) {
+  const Result<std::vector<ListedNode>> nodes = ListNodes(server);
+  if (nodes.status().code() == StatusCode::kInvalidArgument) return shard::SlotSet::All();
+  KIWI_RETURN_IF_ERROR(nodes.status());
+  const auto self = std::ranges::find_if(*nodes, &ListedNode::myself);
+  if (self == nodes->end()) return shard::SlotSet::All();
+  shard::SlotSet slots = shard::SlotSet::All();
+  for (const ListedNode& node : *nodes) {
+    if (!node.myself && node.id != self->master) slots = slots - node.slots;
+  }
+  return slots;
+}
+
 Status SourceCluster::FindMasters(bool is_kiwi) {
   is_kiwi_ = is_kiwi;
   KIWI_ASSIGN_OR_RETURN(std::vector<ListedNode> nodes, ListNodes(&first()));
@@ -317,7 +434,7 @@ Status SourceCluster::FindMasters(bool is_kiwi) {
   for (const ListedNode& node : nodes) {
     const Member master = node.AsMember(named.connect.tls != nullptr);
     const Address& address = node.myself ? named.address : master.address;
-    servers_.emplace_back(SourceAddress{address, named.connect, master.identity}).AssumePeers();
+    servers_.emplace_back(SourceAddress{address, named.connect, master.identity});
     slots_.push_back(node.slots);
   }
   return CheckUnchanged();
@@ -326,8 +443,8 @@ Status SourceCluster::FindMasters(bool is_kiwi) {
 Status SourceCluster::CheckUnchanged() {
   for (size_t i = 0; i < slots_.size(); ++i) {
     KIWI_ASSIGN_OR_RETURN(const std::vector<ListedNode> nodes, ListNodes(&servers_[i]));
-    // A node of Kiwi keeps streaming its shard's writes after it has lost the leadership, and a single server
-    // may be a replica.
+    // Require each server to be the master of its slots, with two exceptions: a node of Kiwi keeps streaming its
+    // shard's writes after it has lost the leadership, and a single source server may be a replica.
     const bool must_lead = !is_kiwi_ && several();
     const auto is_right = [&](const ListedNode& node) {
       if (node.slots.empty()) return true;
@@ -336,8 +453,14 @@ Status SourceCluster::CheckUnchanged() {
       return known != slots_.end() && (!must_lead || node.myself == own);
     };
     // A master that no longer serves its slots may hide their keys.
-    const bool lists_own = std::ranges::count(nodes, slots_[i], &ListedNode::slots) > 0;
-    if (!lists_own || std::ranges::any_of(nodes, &ListedNode::migrating) ||
+    const auto owner = std::ranges::find(nodes, slots_[i], &ListedNode::slots);
+    std::string epoch;
+    if (owner != nodes.end()) {
+      KIWI_ASSIGN_OR_RETURN(epoch, ReadSlotEpoch(&servers_[i], *owner, is_kiwi_));
+    }
+    if (i == epochs_.size()) epochs_.push_back(epoch);
+    if (owner == nodes.end() || epoch != epochs_[i] ||
+        std::ranges::any_of(nodes, &ListedNode::migrating) ||
         !std::ranges::all_of(nodes, is_right)) {
       return {StatusCode::kInvalidArgument,
               "the source moves slots, or has lost or replaced a master, as " +

@@ -7,9 +7,11 @@
 #include <set>
 #include <string>
 #include <string_view>
+#include <thread>
 #include <utility>
 #include <vector>
 
+#include "base/mutex.h"
 #include "client/client.h"
 #include "ctl/import/report.h"
 #include "ctl/member.h"
@@ -53,6 +55,9 @@ class SourceServer final : public Queryable {
   // Returns a connection for the caller's own use. Hands over that of AskAll if there is one, so that
   // a plain import needs only one connection.
   Result<std::unique_ptr<client::Client>> TakeConnection();
+  // Lets the next call connect again if the server has closed the idle connection for its `timeout`. That may reach
+  // another process, so do not call this in the middle of a scan.
+  void DropClosedConnection();
   // Opens an additional connection.
   Result<std::unique_ptr<client::Client>> Connect() const;
   const SourceAddress& address() const { return source_; }
@@ -60,27 +65,18 @@ class SourceServer final : public Queryable {
   // Call this first if the source is a node of Kiwi. Returns its ClusterFingerprint. Later
   // connections must reach the same node.
   Result<std::string> RecognizeKiwi();
-  bool is_kiwi() const { return members_ > 0; }
+  bool is_kiwi() const { return is_kiwi_; }
   // Makes a node of Kiwi apply all that its cluster has acknowledged. Returns kUnavailable if it cannot.
   Status AwaitCluster();
   // Returns true if this reply to INFO shows a replica. Every node of Kiwi takes writes, so none is a replica.
   bool IsReplica(const std::string& info) const;
   // Returns kAborted if this reply to INFO shows a replica that has lost its master.
   Status CheckLink(const std::string& info) const;
-  // Returns true if other nodes can take writes while this server is down.
-  bool has_peers() const { return members_ > 1 || assumes_peers_ || !replicas_.empty(); }
-  void AssumePeers() { assumes_peers_ = true; }
-  // Remembers the peers that this reply to INFO shows. MasterOffset does so, too.
-  void NotePeers(const std::string& info);
-  void NoteReplica(const Address& replica) { replicas_.insert(replica); }
-  // Asks each remembered replica that the server no longer lists, and returns those that are still replicas.
-  // Warns of those that do not answer. Returns kAborted if one has become a master, or refuses
-  // to tell.
-  Result<std::vector<SourceAddress>> FindFormerReplicas(ImportReport* report);
 
   // Returns the server's replication offset. Fails as AskAll and CheckLink do, or with kInvalidArgument if the
   // server does not report it.
-  Result<uint64_t> MasterOffset();
+  // With `stream_id`, returns kUnavailable if the offset belongs to another replication stream.
+  Result<uint64_t> MasterOffset(std::string_view stream_id = {});
 
  private:
   Result<Replies> AskOnce(uint64_t db, const std::vector<Command>& commands);
@@ -88,9 +84,43 @@ class SourceServer final : public Queryable {
   SourceAddress source_;
   std::unique_ptr<client::Client> client_;
   uint64_t selected_db_ = 0;
-  size_t members_ = 0;  // Size of Kiwi's cluster at the start; 0 for other servers.
-  bool assumes_peers_ = false;
-  std::set<Address> replicas_;  // All that were ever seen.
+  bool is_kiwi_ = false;
+};
+
+// Remembers every server that is ever seen in the source's replication tree, because a promoted replica can take
+// writes that the import does not get. A master's list alone proves nothing: it omits replicas of replicas, forgets
+// a replica that disconnects, and keeps one whose link has died silently.
+//
+// A thread for each server reads its list once a second, so a server that hangs hides no other. Only one thread may
+// call the methods.
+class ReplicaTracker {
+ public:
+  ReplicaTracker() = default;
+  // Waits for the requests in flight.
+  ~ReplicaTracker();
+
+  // Starts to track the tree below `root`, which must outlive the tracker. `info` is its reply to INFO.
+  void Track(SourceServer* root, const std::string& info);
+  // Asks every remembered server, and returns those that are replicas in the tree. Warns of those that cannot be
+  // asked. Returns kAborted if one has left the tree, or is no longer listed and refuses to answer.
+  Result<std::vector<SourceAddress>> Verify(ImportReport* report);
+  // Returns the tree's replication ids, the replicas' addresses, and the run ids that Verify has seen.
+  std::set<std::string> Names();
+
+ private:
+  // Remembers and returns the replicas in a server's reply to INFO. Returns none if the server is outside the tree.
+  std::vector<Member> Note(const std::string& info, bool is_root) KIWI_REQUIRES(mu_);
+  void PollUntilEnd(const SourceAddress& address, bool is_root);
+
+  std::vector<SourceServer*> roots_;
+  std::set<std::string> run_ids_;
+  Mutex mu_;
+  CondVar ended_;
+  client::ConnectOptions connect_ KIWI_GUARDED_BY(mu_);
+  std::set<std::string> streams_ KIWI_GUARDED_BY(mu_);  // Each master_replid that a root has had.
+  std::vector<Address> replicas_ KIWI_GUARDED_BY(mu_);  // Append-only.
+  std::vector<std::thread> threads_ KIWI_GUARDED_BY(mu_);
+  bool ending_ KIWI_GUARDED_BY(mu_) = false;
 };
 
 // A line of CLUSTER NODES.
@@ -98,6 +128,7 @@ struct ListedNode {
   std::string id;
   std::string endpoint;  // ip:port[@bus-port[,host name[,...]]]
   std::string master;
+  std::string epoch;
   bool myself = false;
   bool connected = false;
   bool migrating = false;
@@ -108,6 +139,8 @@ struct ListedNode {
 
 // Parses a reply to CLUSTER NODES. Returns kInvalidArgument for malformed slots.
 Result<std::vector<ListedNode>> ParseClusterNodes(const std::string& text);
+// Returns the slots that a node of a cluster does not attribute to another shard, or all if it refuses CLUSTER NODES.
+Result<shard::SlotSet> ReadServedSlots(SourceServer* server);
 
 // The server that the operator has named, or all masters of its cluster. Commands without keys go to the
 // first server. Not thread-safe.
@@ -118,7 +151,7 @@ class SourceCluster final : public Queryable {
   // Replaces the named server by the masters that have slots, unless it has all keys itself. Call this once,
   // for a server in cluster mode.
   Status FindMasters(bool is_kiwi);
-  // Fails if a slot is migrating, is not served, or has another master than at first. The streams of two masters have no
+  // Fails if a slot is migrating, is not served, or has another master or epoch than at first. The streams of two masters have no
   // common order, so a key that has moved may be missing.
   Status CheckUnchanged();
 
@@ -132,6 +165,7 @@ class SourceCluster final : public Queryable {
  private:
   std::deque<SourceServer> servers_;
   std::vector<shard::SlotSet> slots_;  // By server; empty before FindMasters.
+  std::vector<std::string> epochs_;    // By server; set by the first CheckUnchanged.
   bool is_kiwi_ = false;
 };
 

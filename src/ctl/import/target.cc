@@ -6,6 +6,7 @@
 #include <cstdio>
 #include <iterator>
 #include <nlohmann/json.hpp>
+#include <optional>
 #include <utility>
 
 #include "base/hash.h"
@@ -14,6 +15,8 @@
 #include "ctl/import/held_expiry.h"
 #include "ctl/import/replayer.h"
 #include "ctl/output.h"
+#include "ctl/queries.h"
+#include "protocol/reply_check.h"
 #include "rdb/format/encoding.h"
 #include "storage/fs/filesystem.h"
 
@@ -41,9 +44,10 @@ uint64_t KeyLoader::Counts::AllKeys() const {
 }
 
 Status KeyLoader::Add(rdb::FileEntry entry) {
-  if (!entry.unsupported.empty()) return report_->Refuse(EntryName(entry), entry.unsupported);
-  if (!entry.dropped.empty()) report_->Warn(entry.dropped);
-  if (entry.kind == rdb::FileEntry::Kind::kLibrary) return AddLibrary(entry.value);
+  if (IsEmptyHash(entry.value)) {
+    report_->Warn(EntryName(entry) + " is left out, because it is a hash without fields");
+    return {};
+  }
   if (entry.expires_at_ms != 0 && options_.hold_expiry) {
     entry.expires_at_ms = HeldTime(std::max<int64_t>(entry.expires_at_ms, 1));
   } else if (entry.expires_at_ms != 0 && entry.expires_at_ms <= clock_->WallMs()) {
@@ -51,7 +55,9 @@ Status KeyLoader::Add(rdb::FileEntry entry) {
     return {};
   }
   entry.value = rdb::SealPayload(std::move(entry.value));
-  if (!options_.replace_keys && journal_->MayHaveHad(entry.db, entry.key)) {
+  if (!options_.replace_keys && journal_->MayHaveHad(entry.key)) {
+    // The record may be in another source's journal, which ends with that source's import.
+    journal_->Add(ImportJournal::KeyId(entry.key));
     NoteExisting(entry.db, std::move(entry.key),
                  {std::move(entry.value), ReleasedTime(entry.expires_at_ms)});
   } else {
@@ -71,31 +77,8 @@ Status KeyLoader::Restore(rdb::FileEntry entry) {
   Pipeline::Request request{
       .db = entry.db, .db_after = entry.db, .slot = KeySlot(entry.key), .is_key = true};
   AppendCommand(command, &request.bytes);
-  request.key_ids = {ImportJournal::KeyId(entry.db, entry.key)};
+  request.key_ids = {ImportJournal::KeyId(entry.key)};
   return pipeline_->Send(std::move(request));
-}
-
-Status KeyLoader::AddLibrary(const std::string& code) {
-  if (!libraries_.insert(ImportJournal::LibraryId(code)).second) return {};
-  const std::string name = "the library " + code.substr(0, code.find('\n'));
-  if (!options_.replace_libraries && journal_->Had(ImportJournal::LibraryId(code))) {
-    report_->Warn("an earlier import has copied " + name +
-                  ", so Kiwi keeps what it has now (see --replace)");
-    return {};
-  }
-  Command load = {"FUNCTION", "LOAD", "REPLACE", code};
-  if (!options_.replace_libraries) {
-    KIWI_ASSIGN_OR_RETURN(const auto libraries, FunctionLibraries(pipeline_));
-    if (std::ranges::none_of(libraries, [&](const auto& known) { return known.second == code; })) {
-      load = {"FUNCTION", "LOAD", code};
-    }
-  }
-  KIWI_ASSIGN_OR_RETURN(const Value reply, pipeline_->Ask(0, load));
-  if (reply.error) return report_->Refuse(name, reply.text);
-  journal_->Add(ImportJournal::LibraryId(code));
-  journal_->Flush();
-  ++counts_.libraries;
-  return {};
 }
 
 Status KeyLoader::OnAnswer(const Pipeline::Request& request, const std::string& error) {
@@ -104,7 +87,8 @@ Status KeyLoader::OnAnswer(const Pipeline::Request& request, const std::string& 
     return {};
   }
   Command restore = std::move(DecodeCommands(request.bytes).front());
-  if (ErrorCode(error) != "BUSYKEY") return report_->Refuse(KeyName(request.db, restore[1]), error);
+  if (protocol::ErrorCode(error) != "BUSYKEY")
+    return report_->Refuse(KeyName(request.db, restore[1]), error);
   int64_t at_ms = 0;
   ParseInt64(restore[2], &at_ms);
   NoteExisting(request.db, std::move(restore[1]), {std::move(restore[3]), ReleasedTime(at_ms)});
@@ -122,12 +106,36 @@ Status KeyLoader::Flush() {
   return CompareExisting();
 }
 
+// Holds the times of the keys that are equal in Kiwi, because the source may extend them too late for Kiwi.
+Status KeyLoader::HoldEqual(uint64_t db, const Existing& existing) {
+  std::vector<std::string> keys;
+  std::vector<const KeyState*> wanted;
+  bool fields = false;
+  for (size_t i = 0; i < existing.keys.size(); ++i) {
+    const bool has_fields = HasExpiringFields(existing.wanted[i].payload);
+    if (existing.wanted[i].expires_at_ms == 0 && !has_fields) continue;
+    fields = fields || has_fields;
+    keys.push_back(existing.keys[i]);
+    wanted.push_back(&existing.wanted[i]);
+  }
+  if (keys.empty()) return {};
+  KIWI_ASSIGN_OR_RETURN(const auto found, ReadKeyStates(pipeline_, db, keys));
+  std::vector<std::string> equal;
+  for (size_t i = 0; i < keys.size(); ++i) {
+    if (Difference(*wanted[i], found[i], /*now_ms=*/0).empty()) equal.push_back(keys[i]);
+  }
+  return equal.empty() ? Status() : HoldExpiries(pipeline_, db, equal, fields);
+}
+
 Status KeyLoader::CompareExisting() {
   existing_bytes_ = 0;
   for (const auto& [db, existing] : std::exchange(existing_, {})) {
-    KIWI_ASSIGN_OR_RETURN(const auto found, ReadKeyStates(pipeline_, db, existing.keys, {}, 0));
+    if (options_.hold_expiry) KIWI_RETURN_IF_ERROR(HoldEqual(db, existing));
+    KIWI_ASSIGN_OR_RETURN(const auto found, ReadKeyStates(pipeline_, db, existing.keys));
+    // While commands follow, what expires soon matters too, because the source may renew it.
+    const int64_t now_ms = options_.hold_expiry ? 0 : clock_->WallMs();
     for (size_t i = 0; i < found.size(); ++i) {
-      const std::string difference = Difference(existing.wanted[i], found[i], clock_->WallMs());
+      const std::string difference = Difference(existing.wanted[i], found[i], now_ms);
       if (difference.empty()) {
         ++counts_.keys[db];
         continue;
@@ -166,6 +174,27 @@ uint64_t SumOfInfos(const std::vector<std::string>& infos, std::string_view name
   return sum;
 }
 
+bool MayEvict(const std::string& info) {
+  return InfoNumber(info, "maxmemory") != 0 && InfoField(info, "maxmemory_policy") != "noeviction";
+}
+
+// Identifies each leader's process and term.
+std::set<std::string> Leaderships(const std::vector<std::string>& infos) {
+  std::set<std::string> all;
+  for (const std::string& info : infos) {
+    all.insert(InfoField(info, "run_id") + " " + InfoField(info, "raft_term"));
+  }
+  return all;
+}
+
+uint64_t CountKeys(const std::vector<std::string>& infos) {
+  uint64_t keys = 0;
+  for (const std::string& info : infos) {
+    for (const auto& [db, count] : KeysByDatabase(info)) keys += count;
+  }
+  return keys;
+}
+
 }  // namespace
 
 ImportTarget::ImportTarget(const ImportOptions& options, const std::atomic<bool>* stop,
@@ -181,8 +210,14 @@ ImportTarget::ImportTarget(const ImportOptions& options, const std::atomic<bool>
                                      const std::string& error) { return OnAnswer(request, error); },
                  .on_second = [this] { OnSecond(); }},
                 clock),
-      loader_(&pipeline_, &journal_, report, clock) {
+      loader_(&pipeline_, &journal_, report, clock),
+      libraries_(&pipeline_, report) {
   AddReplayer();
+}
+
+Replayer* ImportTarget::AddReplayer() {
+  return &replayers_.emplace_back(
+      &pipeline_, std::bind_front(&LibraryCopier::Replay, &libraries_, replayers_.size()), clock_);
 }
 
 Status ImportTarget::Connect(const std::string& source_password) {
@@ -193,15 +228,12 @@ Status ImportTarget::Connect(const std::string& source_password) {
   }
   KIWI_RETURN_IF_ERROR(info.status());
   if (info->error) return {StatusCode::kInvalidArgument, "Kiwi refuses INFO: " + info->text};
-  infos_ = {info->text};
   if (InfoField(info->text, "cluster_enabled") == "1") KIWI_RETURN_IF_ERROR(pipeline_.FindShards());
-  if (pipeline_.sharded()) {
-    KIWI_ASSIGN_OR_RETURN(infos_, ReadInfos());
-  }
-  KIWI_ASSIGN_OR_RETURN(const Value status, pipeline_.Ask(0, {"RAFT.STATUS"}));
-  fingerprint_ = ClusterFingerprint(status);
-  cluster_id_ = status["cluster_id"].text;
-  return pipeline_.ForEachPart([this](Queryable* part) { return NoteMembers(part); });
+  KIWI_RETURN_IF_ERROR(
+      pipeline_.ForEachPart([this](Queryable* part) { return NoteMembers(part); }));
+  KIWI_RETURN_IF_ERROR(LockCluster(cluster_id_, &lock_, report_));
+  KIWI_ASSIGN_OR_RETURN(infos_, ReadInfos());
+  return {};
 }
 
 bool ImportTarget::NeedsPassword(const std::string& password) const {
@@ -213,18 +245,22 @@ bool ImportTarget::NeedsPassword(const std::string& password) const {
   });
 }
 
-// A shard may be visited twice.
+// Records the cluster id, and the fingerprint and the followers of a shard, only once although ForEachPart may visit it twice.
 Status ImportTarget::NoteMembers(Queryable* shard) {
   KIWI_ASSIGN_OR_RETURN(const Value status, shard->Ask(0, {"RAFT.STATUS"}));
+  if (status.error)
+    return {StatusCode::kInvalidArgument, "Kiwi refuses RAFT.STATUS: " + status.text};
+  if (cluster_id_.empty()) cluster_id_ = status["cluster_id"].text;
   if (!shard_fingerprints_.insert(ClusterFingerprint(status)).second) return {};
   std::ranges::move(OtherMembers(status), std::back_inserter(followers_));
   return {};
 }
 
 Result<std::vector<std::string>> ImportTarget::ReadInfos() {
-  std::map<Queryable*, std::string> latest;  // A shard may be visited twice.
+  std::map<Queryable*, std::string> latest;  // A map, because a shard may be visited twice.
   KIWI_RETURN_IF_ERROR(pipeline_.ForEachPart([&latest](Queryable* part) -> Status {
     KIWI_ASSIGN_OR_RETURN(const Value info, part->Ask(0, {"INFO"}));
+    if (info.error) return {StatusCode::kInvalidArgument, "Kiwi refuses INFO: " + info.text};
     latest[part] = info.text;
     return {};
   }));
@@ -234,10 +270,10 @@ Result<std::vector<std::string>> ImportTarget::ReadInfos() {
   return infos;
 }
 
-bool ImportTarget::starts_empty() const {
-  return options_.flush || std::ranges::all_of(infos_, [](const std::string& info) {
-           return KeysByDatabase(info).empty();
-         });
+bool ImportTarget::starts_empty() const { return options_.flush || CountKeys(infos_) == 0; }
+
+bool ImportTarget::starts_afresh() const {
+  return options_.replace || (starts_empty() && !storage::Exists(MigratedSources().path()));
 }
 
 uint64_t ImportTarget::commands() const {
@@ -266,11 +302,12 @@ Result<bool> ImportTarget::FollowerHasStream(const std::string& id) const {
   return false;
 }
 
-// --yes is not enough: a command from the shell's history, or a repeated job, already has it.
+// --yes does not override this check, because a command from the shell's history or a repeated job already has that
+// flag.
 Status ImportTarget::CheckNotMigrated(const std::set<std::string>& names) const {
   const StateFile migrated = MigratedSources();
   const auto is_migrated = [&](const std::string& name) { return migrated.lines().contains(name); };
-  const bool will_overwrite = !begun_ && (options_.flush || options_.replace);
+  const bool will_overwrite = options_.flush || options_.replace;
   const bool adds_source = options_.only_this_node && !will_overwrite && !names.empty() &&
                            std::ranges::none_of(names, is_migrated);
   if (adds_source || !storage::Exists(migrated.path())) return {};
@@ -286,11 +323,22 @@ Status ImportTarget::CheckNotMigrated(const std::set<std::string>& names) const 
 
 void ImportTarget::RecordMigration(const std::set<std::string>& names) {
   StateFile migrated = MigratedSources();
-  for (const std::string& name : names) migrated.Add(name);
+  for (const std::string& name : names) {
+    if (!name.empty()) migrated.Add(name);
+  }
+}
+
+void ImportTarget::Finish() {
+  // A merge cannot use --flush after a rehearsal, so only the journal reveals the keys that the source deletes later.
+  const bool may_merge_later = options_.only_this_node && needs_.is_server && !needs_.replays;
+  if (begun_ && report_->missing() == 0 && !may_merge_later) journal_.Finish();
+  lock_.Reset();
 }
 
 Status ImportTarget::Check(const ImportNeeds& needs) {
   needs_ = needs;
+  libraries_.Open(cluster_id_, needs.source, /*same_source=*/needs.is_server);
+  KIWI_RETURN_IF_ERROR(FunctionLibraries(&pipeline_, "Kiwi").status());
   for (const uint64_t db : needs.databases) KIWI_RETURN_IF_ERROR(pipeline_.CheckDatabase(db));
   if (needs.replays) {
     KIWI_ASSIGN_OR_RETURN(const Value reply, pipeline_.Ask(0, {"EVAL", "return 1", "0"}));
@@ -312,14 +360,13 @@ Status ImportTarget::Check(const ImportNeeds& needs) {
 Status ImportTarget::ConfirmLoss() {
   if (!options_.flush && !options_.replace) return {};
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> infos, ReadInfos());
-  uint64_t keys = 0;
-  for (const std::string& info : infos) {
-    for (const auto& [db, count] : KeysByDatabase(info)) keys += count;
-  }
-  if (keys <= std::exchange(confirmed_keys_, keys)) return {};
+  const uint64_t keys = CountKeys(infos);
+  KIWI_ASSIGN_OR_RETURN(std::string libraries, libraries_.AllowOverwrite());
+  if (keys <= std::exchange(confirmed_keys_, keys) && libraries.empty()) return {};
+  if (!libraries.empty()) libraries = " The source may overwrite these libraries:" + libraries;
   return Confirm((options_.flush ? "--flush deletes the " : "--replace may overwrite the ") +
                      std::to_string(keys) + " keys of cluster " + cluster_id_ + " at " +
-                     options_.cluster.nodes.front().ToString() + ".",
+                     options_.cluster.nodes.front().ToString() + "." + libraries,
                  options_.yes, "add --yes if no client has written there");
 }
 
@@ -327,10 +374,11 @@ Status ImportTarget::Begin() {
   KIWI_RETURN_IF_ERROR(CheckStop());
   KIWI_RETURN_IF_ERROR(ConfirmLoss());
   if (options_.flush) KIWI_RETURN_IF_ERROR(pipeline_.TellEachPart({"FLUSHALL"}));
-  journal_.Open(fingerprint_, /*resume=*/!starts_empty(), needs_.keys);
-  loader_.Configure({.replace_keys = options_.replace,
-                     .replace_libraries = options_.replace || options_.flush,
-                     .hold_expiry = needs_.replays});
+  // Count the keys again, because a client may have written some since Connect.
+  KIWI_ASSIGN_OR_RETURN(infos_, ReadInfos());
+  journal_.Open(cluster_id_, needs_.source, /*resume=*/!starts_empty(), needs_.keys);
+  loader_.Configure({.replace_keys = options_.replace, .hold_expiry = needs_.replays});
+  if (starts_afresh()) libraries_.AllowReload();
   begun_ = true;
   shown_ns_ = clock_->MonotonicNs();
   return {};
@@ -344,13 +392,17 @@ Status ImportTarget::Add(rdb::FileEntry entry) {
   KIWI_RETURN_IF_ERROR(CheckStop());
   copying_ = true;
   bytes_ += entry.key.size() + entry.value.size();
-  return loader_.Add(std::move(entry));
+  if (!entry.unsupported.empty()) return report_->Refuse(EntryName(entry), entry.unsupported);
+  if (!entry.dropped.empty()) report_->Warn(entry.dropped);
+  if (entry.kind != rdb::FileEntry::Kind::kLibrary) return loader_.Add(std::move(entry));
+  return libraries_.Add(replayers_.size() - 1, entry.value);
 }
 
 Status ImportTarget::Add(Command command) {
   KIWI_RETURN_IF_ERROR(CheckStop());
   if (commands() == 0) {
     KIWI_RETURN_IF_ERROR(loader_.Flush());
+    KIWI_RETURN_IF_ERROR(libraries_.Copy());
     pipeline_.SetRepeatable(false);
   }
   copying_ = true;
@@ -367,11 +419,19 @@ Status ImportTarget::End() {
   copying_ = false;
   if (!begun_) return {};
   pipeline_.Abandon();
-  // Keys that were there before may come from an import that was killed.
+  // Release the held expiry times. Keys that Kiwi had before may have them too, left by an import that was killed.
   if (needs_.replays || !starts_empty()) KIWI_RETURN_IF_ERROR(ReleaseTimes());
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> infos, ReadInfos());
   const uint64_t before = SumOfInfos(infos_, "evicted_keys");
-  if (const uint64_t after = SumOfInfos(infos, "evicted_keys"); after > before) {
+  const uint64_t after = SumOfInfos(infos, "evicted_keys");
+  // Only a leader counts evictions, so the counters are comparable only within one term.
+  if (Leaderships(infos) != Leaderships(infos_) || after < before) {
+    if (std::ranges::any_of(infos_, MayEvict) || std::ranges::any_of(infos, MayEvict)) {
+      report_->Miss("an unknown number of keys",
+                    "Kiwi may have evicted them, and has changed its leader or reset its counters "
+                    "(see maxmemory-policy)");
+    }
+  } else if (after > before) {
     report_->Miss(std::to_string(after - before) + " keys",
                   "Kiwi has evicted them (see maxmemory)");
   }
@@ -389,7 +449,7 @@ Status ImportTarget::ReleaseTimes() {
 }
 
 Status ImportTarget::OnAnswer(const Pipeline::Request& request, const std::string& error) {
-  if (error.empty() || ErrorCode(error) == "BUSYKEY") {
+  if (error.empty() || protocol::ErrorCode(error) == "BUSYKEY") {
     for (const ImportJournal::Id id : request.key_ids) journal_.Add(id);
   }
   if (pipeline_.idle()) journal_.Flush();
@@ -419,8 +479,8 @@ void ImportTarget::Summarize() const {
                std::to_string(db);
   }
   if (!details.empty()) details += ")";
-  if (counts.libraries > 0)
-    details += " and " + std::to_string(counts.libraries) + " function libraries";
+  if (libraries_.count() > 0)
+    details += " and " + std::to_string(libraries_.count()) + " function libraries";
   std::string more;
   if (counts.expired > 0) more += "; " + std::to_string(counts.expired) + " had expired";
   if (commands() > 0) more += "; " + std::to_string(commands()) + " commands followed";
@@ -430,7 +490,7 @@ void ImportTarget::Summarize() const {
               more.c_str());
   std::fflush(stdout);
   Report({{"keys", counts.AllKeys()},
-          {"libraries", counts.libraries},
+          {"libraries", libraries_.count()},
           {"expired", counts.expired},
           {"commands", commands()},
           {"not_imported", report_->missing()}});

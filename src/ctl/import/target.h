@@ -14,6 +14,7 @@
 #include "base/clock.h"
 #include "ctl/import/import.h"
 #include "ctl/import/key_state.h"
+#include "ctl/import/library_copier.h"
 #include "ctl/import/pipeline.h"
 #include "ctl/import/replayer.h"
 #include "ctl/import/report.h"
@@ -25,7 +26,7 @@ namespace kiwi::ctl {
 // Returns the name of an entry for messages.
 std::string EntryName(const rdb::FileEntry& entry);
 
-// Restores keys and function libraries in Kiwi.
+// Restores keys in Kiwi.
 //
 // Unless told to replace, it never overwrites a key, because Kiwi's value may be newer. Nor does it restore a
 // key that an earlier import has brought, because a client may have deleted it since. Both kinds count as
@@ -34,13 +35,11 @@ class KeyLoader {
  public:
   struct Options {
     bool replace_keys = false;
-    bool replace_libraries = false;
     bool hold_expiry = false;  // Commands will follow; see held_expiry.h.
   };
   struct Counts {
     std::map<uint64_t, uint64_t> keys;  // Imported keys by database.
     uint64_t expired = 0;
-    uint64_t libraries = 0;
     uint64_t conflicts = 0;  // Keys that Kiwi has kept in another state.
 
     uint64_t AllKeys() const;
@@ -67,7 +66,7 @@ class KeyLoader {
   };
 
   Status Restore(rdb::FileEntry entry);
-  Status AddLibrary(const std::string& code);
+  Status HoldEqual(uint64_t db, const Existing& existing);
   void NoteExisting(uint64_t db, std::string key, KeyState wanted);
   Status CompareExisting();
 
@@ -77,13 +76,14 @@ class KeyLoader {
   Clock* const clock_;
   Options options_;
   Counts counts_;
-  std::set<ImportJournal::Id> libraries_;  // Already seen; every master of a cluster sends them.
   std::map<uint64_t, Existing> existing_;
   size_t existing_bytes_ = 0;
 };
 
 // A source's requirements of the cluster, as far as they are known in advance.
 struct ImportNeeds {
+  std::string source;      // Its name in the state files, without a password.
+  bool is_server = false;  // Unlike an address, a path may stand for other data each time.
   std::set<uint64_t> databases;
   uint64_t keys = 0;
   uint64_t memory_bytes = 0;
@@ -97,7 +97,7 @@ class ImportTarget {
   ImportTarget(const ImportOptions& options, const std::atomic<bool>* stop, ImportReport* report,
                Clock* clock);
 
-  // Connects and reads INFO. If the cluster demands a password and none was given, an earlier import
+  // Connects, takes the lock of LockCluster, and reads INFO. If the cluster demands a password and none was given, an earlier import
   // may have copied it, so `source_password` is tried.
   Status Connect(const std::string& source_password);
   // Returns true if a shard, or the cluster, has this ClusterFingerprint.
@@ -112,15 +112,18 @@ class ImportTarget {
   Status CheckNotMigrated(const std::set<std::string>& names) const;
   // Makes CheckNotMigrated fail in later imports on this machine.
   void RecordMigration(const std::set<std::string>& names);
+  // Deletes the journal unless a later import needs it, and releases the lock. Call this last, and only after a success.
+  void Finish();
   // Checks that the cluster can take the data, and changes nothing. It may ask on the terminal.
   Status Check(const ImportNeeds& needs);
-  // Flushes the cluster if that was asked for, and may ask again if keys have come since Check.
+  // Flushes the cluster if that was asked for, and may ask again if keys or libraries have come since Check.
   Status Begin();
+  // A library counts for the server of the newest replayer, and reaches Kiwi with the next LibraryCopier::Copy.
   Status Add(rdb::FileEntry entry);
   Status Add(Command command);
   // Waits until the cluster has answered everything.
   Status Flush();
-  // Releases held expiry times, and reports evictions. Call this after errors, too.
+  // Releases held expiry times, and reports possible evictions. Call this after errors, too.
   Status End();
   // Releases the held times that an earlier import has left.
   Status ReleaseTimes();
@@ -131,14 +134,18 @@ class ImportTarget {
   void SetKeepAlive(std::function<void()> keep_alive) { keep_alive_ = std::move(keep_alive); }
   // Returns true if the cluster holds no keys besides those of this import.
   bool starts_empty() const;
+  // Returns true if users and libraries may be copied again although an earlier import has copied them. Call this
+  // after Begin.
+  bool starts_afresh() const;
   bool begun() const { return begun_; }
   const std::string& cluster_id() const { return cluster_id_; }
   uint64_t conflicts() const { return loader_.counts().conflicts; }
   ShardedPipeline& pipeline() { return pipeline_; }
   ImportJournal& journal() { return journal_; }
+  LibraryCopier& libraries() { return libraries_; }
   Replayer& replayer() { return replayers_.front(); }
   // Returns a replayer for one more stream of commands.
-  Replayer* AddReplayer() { return &replayers_.emplace_back(&pipeline_, report_, clock_); }
+  Replayer* AddReplayer();
 
  private:
   // Returns how many commands all replayers have sent.
@@ -146,7 +153,7 @@ class ImportTarget {
   Status OnAnswer(const Pipeline::Request& request, const std::string& error);
   void OnSecond();
   Status CheckStop() const;
-  // Fails unless the operator accepts the loss of keys by --flush or --replace.
+  // Fails unless the operator accepts the loss of keys and libraries by --flush or --replace.
   Status ConfirmLoss();
   StateFile MigratedSources() const { return {"cutover-" + cluster_id_, report_}; }
   // Returns true if Kiwi demands a password that was not given, and accepts this one.
@@ -160,13 +167,15 @@ class ImportTarget {
   ImportReport* const report_;
   Clock* const clock_;
   const int64_t begin_ns_;
+  storage::Descriptor
+      lock_;  // Declared first, so that it outlasts the writes of the members below.
   ImportJournal journal_;
   ShardedPipeline pipeline_;
   KeyLoader loader_;
+  LibraryCopier libraries_;
   std::deque<Replayer> replayers_;
   std::function<void()> keep_alive_;
   std::vector<std::string> infos_;  // Each leader's INFO before the import.
-  std::string fingerprint_;         // The first shard's; names the journal.
   std::string cluster_id_;
   std::set<std::string> shard_fingerprints_;
   std::vector<Member> followers_;

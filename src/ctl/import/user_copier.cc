@@ -1,11 +1,14 @@
 #include "ctl/import/user_copier.h"
 
 #include <algorithm>
+#include <cstring>
 #include <iterator>
 #include <set>
 #include <sstream>
 #include <utility>
 
+#include "base/hash.h"
+#include "base/text.h"
 #include "ctl/import/feed.h"
 #include "ctl/output.h"
 
@@ -13,10 +16,15 @@ namespace kiwi::ctl {
 namespace {
 
 constexpr char kDefaultUser[] = "default";
+constexpr char kSharedUser[] =
+    "an import from another source has copied this user too; change it in Kiwi, or see "
+    "--skip-users";
+constexpr char kPendingPrefix[] = "  pending ";
 
 using UserRules = std::vector<std::string>;
 
-// Each line of ACL LIST reads "user NAME RULE...". ACL SETUSER joins the words of a selector again.
+// Returns each user's rules from a reply to ACL LIST, whose lines read "user NAME RULE...". Splitting a selector into
+// words is harmless, because ACL SETUSER joins them again.
 std::map<std::string, UserRules> ParseUsers(const Value& list) {
   std::map<std::string, UserRules> users;
   for (const Value& line : list.items) {
@@ -25,9 +33,32 @@ std::map<std::string, UserRules> ParseUsers(const Value& list) {
     std::string name;
     if (!(words >> word >> name)) continue;
     UserRules& rules = users[name];
-    while (words >> word) rules.push_back(word);
+    while (words >> word) {
+      // Before 7.2, Redis lists subcommands as they were typed.
+      const char sign = word[word.starts_with('(') ? 1 : 0];
+      rules.push_back(sign == '+' || sign == '-' ? AsciiLower(word) : word);
+    }
   }
   return users;
+}
+
+// Returns a line of the record without its source.
+std::string UserVersion(const std::string& name, const UserRules& rules) {
+  uint64_t hash = 0;
+  for (const std::string& rule : rules) hash = Hash64(rule, hash);
+  return name + " " + std::to_string(hash) + " ";
+}
+
+bool Grants(const std::string& rule) {
+  return rule == "on" || rule == "nopass" || rule.find_first_of("#+~%&(") == 0;
+}
+
+bool Restricts(const std::string& rule) {
+  return rule.starts_with('-') || rule.starts_with("db=") || rule == "resetdbs";
+}
+
+std::string RuleLine(const std::string& name, const std::string& rule) {
+  return " " + name + (Restricts(rule) ? " -" : " +") + std::to_string(Checksum64(rule));
 }
 
 bool HasRule(const UserRules& rules, std::string_view rule) {
@@ -39,11 +70,12 @@ bool NeedsNoPassword(const UserRules& rules) {
 }
 
 bool MayDoEverything(const UserRules& rules) {
-  const auto restricts = [](const std::string& rule) {
-    return rule.starts_with('-') || rule.starts_with("db=") || rule == "resetdbs";
-  };
   return HasRule(rules, "on") && HasRule(rules, "~*") && HasRule(rules, "+@all") &&
-         std::ranges::none_of(rules, restricts);
+         std::ranges::none_of(rules, Restricts);
+}
+
+bool IsUnrestricted(const UserRules& rules) {
+  return MayDoEverything(rules) && !HasRule(rules, "resetchannels");
 }
 
 // Removes the rules that name a command or a category which Kiwi does not have. Such rules have no
@@ -92,16 +124,23 @@ Status UserCopier::Check() {
     if (reply.error) return report_->Refuse("the users (see --skip-users)", reply.text);
   }
   wanted_ = ParseUsers(theirs);
-  before_ = ParseUsers(ours[0]);
+  before_ = listed_ = ParseUsers(ours[0]);
   login_ = ours[1].text;
   enabled_ = true;
+  for (const auto& [name, rules] : wanted_) {
+    if (before_.contains(name) || Recorded(name + " ").empty()) continue;
+    report_->Warn("the source has the user " + name +
+                  ", which was deleted in Kiwi; --replace or an empty Kiwi brings it back");
+  }
   return {};
 }
 
-void UserCopier::Refresh() {
-  if (!enabled_) return;
-  const Result<Value> list = source_->Ask(0, {"ACL", "LIST"});
-  if (list.ok() && list->list) wanted_ = ParseUsers(*list);
+Status UserCopier::Refresh() {
+  if (!enabled_) return {};
+  KIWI_ASSIGN_OR_RETURN(const Value list, source_->Ask(0, {"ACL", "LIST"}));
+  if (!list.list) return {StatusCode::kInvalidArgument, "ACL LIST was refused: " + list.text};
+  wanted_ = ParseUsers(list);
+  return {};
 }
 
 bool UserCopier::KeepsAccess(const std::string& name, const Rules& rules) const {
@@ -124,65 +163,191 @@ bool UserCopier::IsHandled(const std::string& name, const Rules& rules) const {
   return handled != handled_.end() && handled->second == rules;
 }
 
-Status UserCopier::Copy() {
-  for (const auto& [name, rules] : wanted_) {
-    if (KeepsAccess(name, rules) || IsKept(name)) {
-      KIWI_RETURN_IF_ERROR(CopyUser(name, rules));
-    } else if (!IsHandled(name, rules)) {
-      report_->Warn("the user " + name + " is copied last, because the import itself uses it");
-    }
+std::string UserCopier::PendingLine(const std::string& name) const {
+  return kPendingPrefix + name + " (" + options_.source_name + ")";
+}
+
+// An import can follow for days, so the operator may have changed users in Kiwi meanwhile.
+Status UserCopier::ListKiwi() {
+  KIWI_ASSIGN_OR_RETURN(const Value list, kiwi_->Ask(0, {"ACL", "LIST"}));
+  if (!list.list) return {StatusCode::kInvalidArgument, "Kiwi refuses ACL LIST: " + list.text};
+  Users now = ParseUsers(list);
+  for (const auto& [name, rules] : now) {
+    const auto is_foreign_password = [&](const std::string& rule) {
+      return rule.starts_with('#') && !HasRule(handled_[name], rule);
+    };
+    const bool is_own = written_.contains(name) && std::ranges::none_of(rules, is_foreign_password);
+    if (is_own || listed_[name] == rules) continue;
+    before_[name] = rules;
+    if (IsKept(name)) handled_.erase(name);
   }
-  if (!enabled_) return {};
-  for (const std::string& name : std::set(copied_->lines())) {
-    if (wanted_.contains(name) || name == login_) continue;
-    KIWI_ASSIGN_OR_RETURN(const Value reply, kiwi_->Ask(0, {"ACL", "DELUSER", name}));
-    if (reply.error) report_->Miss("the removal of the user " + name, reply.text);
-    copied_->Erase(name);
-    journal_->AddUser(name, {});
-    handled_.erase(name);
-    before_.erase(name);
-  }
+  listed_ = std::move(now);
+  written_.clear();
   return {};
 }
 
-void UserCopier::ReportLateChanges() {
+Status UserCopier::Copy() {
+  if (!enabled_ || wanted_ == copied_) return {};
+  KIWI_RETURN_IF_ERROR(ListKiwi());
+  for (const auto& [name, rules] : wanted_) {
+    if (IsHandled(name, rules)) continue;
+    ForgetOutdated(name, rules);
+    if (name == kDefaultUser || name == login_)
+      KIWI_RETURN_IF_ERROR(RecordUnknownRules(name, rules));
+    if (KeepsAccess(name, rules) || IsKept(name)) {
+      KIWI_RETURN_IF_ERROR(CopyUser(name, rules));
+    } else {
+      record_.Add(PendingLine(name));
+      report_->Warn("the user " + name + " is copied last, because the import itself uses it");
+    }
+  }
+  for (const std::string& line : Recorded("")) {
+    const std::string name = line.substr(0, line.find(' '));
+    if (!IsFromSource(line) || wanted_.contains(name)) continue;
+    if (!IsHandled(name, {})) KIWI_RETURN_IF_ERROR(DeleteUser(name));
+  }
+  copied_ = wanted_;
+  return ListKiwi();
+}
+
+// After a failure the user stays in record_, so that the next import tries again.
+Status UserCopier::DeleteUser(const std::string& name) {
+  handled_[name] = {};
+  if (name == login_ || (IsShared(name) && before_.contains(name))) {
+    report_->Miss("the removal of the user " + name,
+                  name == login_ ? "the import logs in as this user" : kSharedUser);
+    return {};
+  }
+  KIWI_ASSIGN_OR_RETURN(const Value reply, kiwi_->Ask(0, {"ACL", "DELUSER", name}));
+  if (reply.error) {
+    report_->Miss("the removal of the user " + name, reply.text);
+    return {};
+  }
+  for (const std::string& line : Recorded(name + " ")) {
+    if (IsFromSource(line)) record_.Erase(line);
+  }
+  handled_.erase(name);
+  before_.erase(name);
+  return {};
+}
+
+std::vector<std::string> UserCopier::Recorded(const std::string& prefix) const {
+  std::vector<std::string> lines;
+  std::ranges::copy_if(record_.lines(), std::back_inserter(lines),
+                       [&](const std::string& line) { return line.starts_with(prefix); });
+  return lines;
+}
+
+bool UserCopier::IsFromSource(const std::string& line) const {
+  return line.ends_with(" " + options_.source_name);
+}
+
+bool UserCopier::IsShared(const std::string& name) const {
+  return !overwrites_ &&
+         !std::ranges::all_of(Recorded(name + " "),
+                              [this](const std::string& line) { return IsFromSource(line); });
+}
+
+Status UserCopier::ReportLateChanges() {
   const Users old = wanted_;
-  Refresh();
+  KIWI_RETURN_IF_ERROR(Refresh());
   Users changed;
   std::ranges::set_symmetric_difference(old, wanted_, std::inserter(changed, changed.end()));
   for (const auto& [name, rules] : changed) {
     report_->Miss("a change of the user " + name, kLateWrite);
   }
+  return {};
 }
 
 Status UserCopier::CopyAll() {
+  if (!enabled_) return {};
+  copied_.clear();
   KIWI_RETURN_IF_ERROR(Copy());
   for (const auto& [name, rules] : before_) {
-    if (wanted_.contains(name) || name == login_) continue;
+    if (wanted_.contains(name) || !listed_.contains(name)) continue;
     report_->Warn("Kiwi keeps its user " + name + ", which the source lacks");
   }
+  for (const auto& [name, rules] : wanted_) {
+    const std::string revoked = IsKept(name) ? FindRevoked(name, rules) : "";
+    if (!revoked.empty()) report_->Miss("a change of the user " + name, revoked);
+  }
   const auto own = wanted_.find(login_);
-  return own == wanted_.end() ? Status() : CopyUser(own->first, own->second);
+  if (own != wanted_.end()) KIWI_RETURN_IF_ERROR(CopyUser(own->first, own->second));
+  for (const std::string& line : Recorded(kPendingPrefix)) {
+    if (line.ends_with("(" + options_.source_name + ")")) record_.Erase(line);
+  }
+  return {};
+}
+
+StateFile OpenUserRecord(const std::string& cluster_id, ImportReport* report) {
+  return {"users-" + cluster_id, report};
+}
+
+void ReportPendingUsers(StateFile record, ImportReport* report) {
+  for (const std::string& line : std::set(record.lines())) {
+    if (!line.starts_with(kPendingPrefix)) continue;
+    report->Miss("the user " + line.substr(std::strlen(kPendingPrefix)),
+                 "it was not brought up to date; set it with ACL SETUSER");
+    record.Erase(line);
+  }
 }
 
 bool UserCopier::YieldsToKiwi(const std::string& name, const Rules& rules) {
-  // `default` ignores the journal, which may be older than the cluster and would leave it without a password.
+  // The record never decides whether `default` is copied: one that is older than the cluster would leave that user
+  // without a password.
   if (name == kDefaultUser) {
-    if (!NeedsNoPassword(rules) || MayDoEverything(before_[name])) return false;
+    if (!NeedsNoPassword(rules) || IsUnrestricted(before_[name])) return false;
+    const bool is_new = rules != before_[name] && Recorded(UserVersion(name, rules)).empty();
+    if (!FindRevoked(name, rules).empty() || (is_new && !IsUnrestricted(rules))) {
+      report_->Miss("the restrictions of the user default",
+                    "Kiwi has others; lift them, or see --skip-users");
+    }
     report_->Warn("Kiwi keeps its restricted user default, because the source's has no password");
     return true;
   }
-  if (options_.replace || !journal_->HadUser(name, rules)) return false;
+  if (overwrites_) return false;
+  const std::string version = UserVersion(name, rules);
+  if (Recorded(version).empty()) {
+    if (!IsShared(name)) return false;
+    report_->Miss("this version of the user " + name, kSharedUser);
+    return true;
+  }
+  record_.Add(OwnerLine(name));
+  record_.Add(version + options_.source_name);
   report_->Warn("an earlier import has copied the user " + name +
                 ", so Kiwi keeps what it has now (see --replace)");
   return true;
 }
 
+// Describes what the source has revoked from a kept user that an import once copied, and records its present grants.
+// The record holds every grant that the source has had, and the copied restrictions that it still has. So changes made
+// only in Kiwi are not reported.
+std::string UserCopier::FindRevoked(const std::string& name, const Rules& rules) {
+  if (Recorded(name + " ").empty()) return {};
+  std::string revoked;
+  for (const std::string& rule : rules) {
+    const std::string line = RuleLine(name, rule);
+    if (Grants(rule)) record_.Add(line);
+    if (Restricts(rule) && !record_.lines().contains(line) && !HasRule(before_[name], rule))
+      revoked += ", " + rule + " is new";
+  }
+  for (const std::string& rule : before_[name]) {
+    if (Grants(rule) && !HasRule(rules, rule) && record_.lines().contains(RuleLine(name, rule)))
+      revoked += rule.starts_with('#') ? ", a password is gone" : ", " + rule + " is gone";
+  }
+  return revoked.empty() ? "" : revoked.substr(2) + "; repeat that in Kiwi, or see --skip-users";
+}
+
 Status UserCopier::CopyUser(const std::string& name, const Rules& rules) {
   if (IsHandled(name, rules)) return {};
+  if (name == kDefaultUser || name == login_) KIWI_RETURN_IF_ERROR(ListKiwi());
   const bool logs_in_anew = name == login_ && KeepsAccess(name, rules);
   handled_.insert_or_assign(name, rules);
   if (IsKept(name)) {
+    if (const std::string revoked = FindRevoked(name, rules); !revoked.empty()) {
+      record_.Add(PendingLine(name));
+      report_->Warn("the source has changed the user " + name + ": " + revoked);
+    }
     PrintNote("Kiwi keeps its user " + name + " and its password");
     return {};
   }
@@ -207,14 +372,52 @@ Status UserCopier::SetUser(const std::string& name, const Rules& rules) {
   if (options_.channels_are_open) all.emplace_back("allchannels");
   KIWI_ASSIGN_OR_RETURN(Command command, WithoutUnknownCommands(kiwi_, std::move(all), report_));
   command.insert(command.begin(), {"ACL", "SETUSER", name, "reset"});
+  // Record the user first, so that a later import can revoke it even if this one is killed now.
+  const std::string owner = OwnerLine(name);
+  const bool was_owner = record_.lines().contains(owner);
+  record_.Add(owner);
+  for (const std::string& rule : rules) {
+    if (Grants(rule)) record_.Add(RuleLine(name, rule));
+  }
   KIWI_ASSIGN_OR_RETURN(const Value reply, kiwi_->Ask(0, command));
   if (reply.error) {
+    if (!was_owner) record_.Erase(owner);
     report_->Miss("the user " + name, reply.text);
     return {};
   }
-  copied_->Add(name);
-  journal_->AddUser(name, rules);
+  written_.insert(name);
+  const std::string added = UserVersion(name, rules) + options_.source_name;
+  record_.Add(added);
+  for (const std::string& rule : rules) {
+    if (Restricts(rule)) record_.Add(RuleLine(name, rule));
+  }
+  for (const std::string& line : Recorded(name + " ")) {
+    if (line != added && line != owner) record_.Erase(line);
+  }
   return {};
+}
+
+// Records the restrictions that Kiwi cannot express as if they were copied, so that FindRevoked does not ask for them.
+Status UserCopier::RecordUnknownRules(const std::string& name, const Rules& rules) {
+  if (Recorded(name + " ").empty()) return {};
+  KIWI_ASSIGN_OR_RETURN(const Rules known, WithoutUnknownCommands(kiwi_, rules, report_));
+  for (const std::string& rule : rules) {
+    if (!HasRule(known, rule)) record_.Add(RuleLine(name, rule));
+  }
+  return {};
+}
+
+// Erases the versions and restrictions that the source no longer has, so that they count as new if they return.
+void UserCopier::ForgetOutdated(const std::string& name, const Rules& rules) {
+  for (const std::string& line : Recorded(name + " ")) {
+    if (IsFromSource(line) && line != OwnerLine(name) &&
+        !line.starts_with(UserVersion(name, rules)))
+      record_.Erase(line);
+  }
+  for (const std::string& line : Recorded(" " + name + " -")) {
+    const auto is_it = [&](const std::string& rule) { return RuleLine(name, rule) == line; };
+    if (std::ranges::none_of(rules, is_it)) record_.Erase(line);
+  }
 }
 
 }  // namespace kiwi::ctl

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <map>
+#include <set>
 #include <string>
 #include <utility>
 #include <vector>
@@ -16,32 +17,33 @@ namespace kiwi::ctl {
 class UserCopier {
  public:
   struct Options {
+    std::string source_name;         // Without spaces.
     std::string default_password;    // The source's, if known.
     bool channels_are_open = false;  // Before Redis 6.2, every user may use all channels.
-    bool replace = false;            // Overwrites users that an earlier import has copied.
   };
 
-  // `copied` lists the users that any import from this source has set, so that their deletion can follow.
-  UserCopier(Queryable* source, ShardedPipeline* kiwi, ImportJournal* journal, StateFile* copied,
-             Options options, ImportReport* report)
+  // `record` comes from OpenUserRecord.
+  UserCopier(Queryable* source, ShardedPipeline* kiwi, StateFile record, Options options,
+             ImportReport* report)
       : source_(source),
         kiwi_(kiwi),
-        journal_(journal),
-        copied_(copied),
+        record_(std::move(record)),
         options_(std::move(options)),
         report_(report) {}
 
   // Reads the users of both sides, and changes nothing. Call this first. If a side refuses, that is
   // reported, and the other methods do nothing.
   Status Check();
-  // Reads the source's users again. Keeps the previous list if the source does not answer.
-  void Refresh();
+  // Lets Copy overwrite the users that earlier imports have copied.
+  void AllowOverwrite() { overwrites_ = true; }
+  // Reads the source's users again. After an error, Kiwi may keep rights that the source has revoked.
+  Status Refresh();
   // Brings Kiwi's users up to date, except for changes that could lock the import out.
   Status Copy();
   // Copies every change, even one that locks the import out of Kiwi.
   Status CopyAll();
   // Calls Refresh, and reports each change instead of copying it. Does not use Kiwi.
-  void ReportLateChanges();
+  Status ReportLateChanges();
 
  private:
   using Rules = std::vector<std::string>;
@@ -51,23 +53,51 @@ class UserCopier {
   bool KeepsAccess(const std::string& name, const Rules& rules) const;
   bool HadPassword(const std::string& name) const;
   bool IsKept(const std::string& name) const;
-  // Warns and returns true if the copy would undo an operator's change in Kiwi.
+  // Reports and returns true if the copy could undo an operator's change in Kiwi, or another source's.
   bool YieldsToKiwi(const std::string& name, const Rules& rules);
   bool IsHandled(const std::string& name, const Rules& rules) const;
+  Status ListKiwi();
+  std::string FindRevoked(const std::string& name, const Rules& rules);
   Status CopyUser(const std::string& name, const Rules& rules);
   Status SetUser(const std::string& name, const Rules& rules);
+  Status RecordUnknownRules(const std::string& name, const Rules& rules);
+  void ForgetOutdated(const std::string& name, const Rules& rules);
+  std::string OwnerLine(const std::string& name) const {
+    return name + " from " + options_.source_name;
+  }
+  std::string PendingLine(const std::string& name) const;
+  Status DeleteUser(const std::string& name);
+  // Returns the lines of record_ that start with `prefix`.
+  std::vector<std::string> Recorded(const std::string& prefix) const;
+  bool IsFromSource(const std::string& line) const;
+  // Returns true if another source has this user too, and may not be overruled.
+  bool IsShared(const std::string& name) const;
 
   Queryable* const source_;
   ShardedPipeline* const kiwi_;
-  ImportJournal* const journal_;
-  StateFile* const copied_;
+  // Lines of four kinds, which their leading spaces keep apart:
+  //   "NAME from SOURCE"         an import from this source owns or shares the user
+  //   "NAME HASH SOURCE"         this version was copied
+  //   " NAME +HASH"              a grant, or with "-" a restriction (see FindRevoked)
+  //   "  pending NAME (SOURCE)"  the user is left to CopyAll
+  StateFile record_;
   const Options options_;
   ImportReport* const report_;
   bool enabled_ = false;
+  bool overwrites_ = false;
   std::string login_;  // The import's own user in Kiwi.
-  Users before_;       // Kiwi's users at the start.
+  Users before_;       // Kiwi's users without the changes of this import.
+  Users listed_;       // Kiwi's users at the last ACL LIST.
   Users wanted_;       // The source's users.
-  Users handled_;      // The versions that were copied or reported.
+  Users copied_;       // The source's users at the last Copy.
+  Users handled_;      // The versions that were copied or reported. A failed removal has no rules.
+  std::set<std::string> written_;  // The names that SetUser has written since the last ACL LIST.
 };
+
+// Returns the record of the users that imports from any source have copied to a cluster (docs/decisions/067).
+StateFile OpenUserRecord(const std::string& cluster_id, ImportReport* report);
+
+// Reports, once, the users that an interrupted import had left to UserCopier::CopyAll.
+void ReportPendingUsers(StateFile record, ImportReport* report);
 
 }  // namespace kiwi::ctl

@@ -73,7 +73,8 @@ Status CheckFormed(const std::vector<Surveyed>& nodes, const Surveyed& member, b
   return status;
 }
 
-// Returns a record that no node accepts. Saving it for an existing cluster prevents a later founding.
+// Returns a founding record that no node accepts. It is saved in the --record file if the cluster exists already, so
+// that a later `kiwi-ctl create` cannot found a second cluster.
 Ticket SpentRecord(const identity::NodeView& member) {
   return {.membership = {.voters = {member.self.id},
                          .cluster_id = member.membership.cluster_id,
@@ -83,7 +84,7 @@ Ticket SpentRecord(const identity::NodeView& member) {
           .seats = {{.node = member.self.id, .address = identity::AddressOf(member.self)}}};
 }
 
-// Returns null if no member in this reply to RAFT.STATUS has the value in the field.
+// Returns the member in a reply to RAFT.STATUS whose `field` equals `value`, or null.
 const Value* FindListed(const Value& status, const char* field, const std::string& value) {
   for (const Value& member : status["members"].items) {
     if (member[field].text == value) return &member;
@@ -113,7 +114,8 @@ std::string DescribeMargin(const Value& status, const Value& leaving) {
                      std::max<int64_t>(0, up - (voters / 2 + 1)));
 }
 
-// A learner that stays caught up this long is taken for a spare, because RAFT.STATUS does not show a limit on voters.
+// A learner that is caught up for this long without a promotion is assumed to stay a learner. RAFT.STATUS does not show
+// whether the cluster wants more voters.
 constexpr int64_t kStaysLearnerNs = 2'000'000'000;
 
 Status AwaitReplacement(ClusterClient* cluster, const std::string& id, int64_t voters_before,
@@ -197,10 +199,11 @@ Status ReplaceMember(const ClusterClientOptions& options, const std::vector<std:
               yes));
 
   ClusterClientOptions known = options;
-  // --node may be the one that restarts.
+  // Add the leader's address, because --node may be the member that is replaced, which restarts.
   if (const auto leader = ParseAddress(before["leader_address"].text); leader.ok())
     known.nodes.push_back(*leader);
   ClusterClient cluster(known, &SystemClock());
+  cluster.Pin(before);
   std::vector<std::string> command = {"RAFT.NODE", "REPLACE"};
   command.insert(command.end(), args.begin(), args.end());
   KIWI_ASSIGN_OR_RETURN(const Value reply, cluster.SendToLeader(command));

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/hash.h"
+#include "base/numbers.h"
 #include "rdb/format/value_parser.h"
 
 namespace kiwi::rdb {
@@ -90,7 +91,7 @@ bool FileReader::ReadRecord(Opcode opcode, FileEntry* entry) {
       return true;
     }
     case Opcode::kAux:
-      return in_.SkipString() && in_.SkipString();
+      return ReadAux();
     case Opcode::kResizeDb:
       return in_.ReadLength(&n) && in_.ReadLength(&n);
     case Opcode::kExpiresAtMs:
@@ -108,6 +109,17 @@ bool FileReader::ReadRecord(Opcode opcode, FileEntry* entry) {
   }
   return in_.Fail("unknown opcode " + std::to_string(static_cast<int>(opcode)) +
                   " in a file of format " + header_);
+}
+
+bool FileReader::ReadAux() {
+  std::string name;
+  if (!in_.ReadString(&name)) return false;
+  if (name != "repl-stream-db") return in_.SkipString();
+  std::string value;
+  if (!in_.ReadString(&value)) return false;
+  // With -1, the stream begins with a SELECT.
+  if (!ParseUint64(value, &stream_db_)) stream_db_ = 0;
+  return true;
 }
 
 // Skips the metadata that modules have attached to the next key. Each item starts with a 4-byte class.

@@ -17,7 +17,7 @@ struct FileEntry {
   enum class Kind : uint8_t {
     kKey,
     kLibrary,     // `value` holds the source code of a function library.
-    kModuleData,  // The data belongs to no key and is always unsupported.
+    kModuleData,  // Module data without a key; always unsupported.
   };
   Kind kind = Kind::kKey;
   uint64_t db = 0;
@@ -33,7 +33,7 @@ struct FileEntry {
 // A FileReader belongs to one thread. It holds one value at a time, so files may exceed memory.
 class FileReader {
  public:
-  // RESTORE takes no larger argument unless proto-max-bulk-len was raised.
+  // The default of proto-max-bulk-len, which limits the payload of RESTORE.
   static constexpr size_t kValueBytesMax = size_t{512} << 20;
 
   // Reads between 1 and `size` bytes and returns their number, or 0 at the end of the file.
@@ -50,11 +50,14 @@ class FileReader {
   uint64_t offset() const { return in_.offset(); }
   // Returns the bytes read ahead. After the last entry, these are bytes that follow the file.
   std::string_view rest() const { return in_.rest(); }
+  // Returns the database in which a replication stream after the file begins. Valid after the last entry.
+  uint64_t stream_db() const { return stream_db_; }
 
  private:
   bool ReadHeader();
   bool ReadChecksum();
   bool ReadRecord(Opcode opcode, FileEntry* entry);
+  bool ReadAux();
   bool SkipKeyMeta(FileEntry* entry);
   bool SkipSlotImport();
   bool ReadKey(TypeCode code, FileEntry* entry);
@@ -67,10 +70,12 @@ class FileReader {
   const size_t value_bytes_max_;
   std::string buffer_;
   Input in_;
-  std::string_view unaccounted_;  // part of buffer_; ends with in_.rest()
+  // The bytes of buffer_ that Account has not processed yet, including the unread in_.rest().
+  std::string_view unaccounted_;
   uint64_t checksum_ = 0;
   std::string header_;
   uint64_t db_ = 0;
+  uint64_t stream_db_ = 0;
   std::string* value_ = nullptr;  // set while a value is being read
   bool too_large_ = false;
 };

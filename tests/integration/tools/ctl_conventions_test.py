@@ -10,6 +10,7 @@ import subprocess
 import pytest
 
 from testing import paths
+from testing.cluster import STEADY
 from testing.ctl import ctl, ctl_command, refusal, succeeded
 from testing.ports import free_port
 from testing.resp import ok
@@ -76,7 +77,7 @@ def test_every_subcommand_prints_json_and_takes_flags_in_any_place(start_node, t
     assert results["recover"]["recovered"] == [] and results["create"]["created"] is False
 
 
-def test_log_and_import_report_json(start_node, tmp_path):
+def test_log_and_import_report_json(start_node, journals, tmp_path):
     source, target = start_node(), start_node()
     succeeded(ctl("archive", tmp_path / "archive", "--once", node=source))
     ok(source.command("SET", "key", "value"))
@@ -126,6 +127,28 @@ def answer(text, *words, node):
     finally:
         os.close(keyboard)
         os.close(terminal)
+
+
+@pytest.mark.parametrize("step", ["remove", "replace", "load-users"])
+def test_a_plan_for_one_cluster_never_runs_on_another(start_cluster, tmp_path, step):
+    (tmp_path / "users").write_text("")
+    first, second = (start_cluster(STEADY | {"aclfile": tmp_path / "users"}) for _ in range(2))
+    named, other = first.wait_serving(), second.wait_serving()
+    ok(other.command("ACL", "SETUSER", "kept"))
+    victim = next(server.id for server in first.servers if server.id not in (named.id, other.id))
+    words = [step] if step == "load-users" else [step, victim]
+    command = ctl_command("--node", f"127.0.0.1:{other.port}", "--timeout", 5, *words, node=named)
+    keyboard, terminal = pty.openpty()
+    with (open(terminal, "rb") as stdin,
+          subprocess.Popen(command, stdin=stdin, stderr=subprocess.PIPE, text=True) as running,
+          open(keyboard, "wb", buffering=0) as typed):  # Closing it first ends a waiting prompt.
+        assert named.status()["cluster_id"] in next(line for line in running.stderr if "This will" in line)
+        for server in first.servers:
+            server.stop()
+        typed.write(b"yes\n")
+        assert running.wait(60) == 1
+    assert sorted(other.members().values()) == ["leader", "voter", "voter"]
+    assert b"kept" in other.command("ACL", "USERS")
 
 
 def test_destructive_steps_name_the_cluster_and_need_consent(start_cluster):

@@ -69,7 +69,7 @@ def test_an_import_follows_a_tls_source_into_a_tls_node(start_node, journals):
     assert node.command("MGET", *values) == [2 * value for value in values.values()]
 
 
-def test_the_source_has_its_own_flags(node):
+def test_the_source_has_its_own_flags(node, journals):
     own = certificates.client()
     with Server(tls=True) as source:
         ok(source.command("SET", "a", 1))

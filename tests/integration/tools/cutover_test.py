@@ -9,11 +9,11 @@ import pytest
 
 from testing.cluster import STEADY
 from testing.ctl import RunningImport, ctl, ctl_command, refusal, succeeded
-from testing.migration import forget_migration, interrupt_cutovers
+from testing.migration import forget_migration, interrupt_cutovers, start_valkey_cluster
 from testing.ports import free_port
 from testing.replication import NO_DELAY, down_after_ms, follow, holds_writes, source_url, start_sentinels
 from testing.resp import as_dict, info, ok
-from testing.shards import SLOTS, form_valkey_cluster
+from testing.shards import SLOTS, form_valkey_cluster, key_slot
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.usefixtures("journals")
@@ -48,6 +48,10 @@ def stall_under_pause(running, node):
     running.start_cutover()
     running.await_line(PAUSED)
     wait_until("it waits for Kiwi", lambda: info(node, "clients")["blocked_clients"] == "1")
+
+
+def await_tracked(replica):
+    wait_until("the import polls the replica", lambda: b"name=kiwi-ctl-import" in replica.command("CLIENT", "LIST"))
 
 
 def announce_port(cluster, port):
@@ -107,8 +111,9 @@ def test_a_promoted_replica_takes_no_writes_until_unpause(node, master, replica,
     follow(chained, replica)
     succeeded(cut_over(master, node))
     ok(chained.command("REPLICAOF", "NO", "ONE"))
+    assert f":{chained.port}" in refusal(ctl("import", "--unpause", source_url(master)))
     assert holds_writes(chained) and holds_writes(master)
-    succeeded(ctl("import", "--unpause", source_url(master)))
+    succeeded(ctl("import", "--unpause", "--yes", source_url(master)))
     ok(master.command("SET", "k", 2))
     wait_until("the replica follows again", lambda: replica.command("GET", "k") == b"2")
 
@@ -156,6 +161,7 @@ def test_servers_that_are_away_are_named_and_a_quorum_of_them_is_refused(node, m
     assert down_after_ms(first) == down_after_ms(second) == 5000
 
 
+@pytest.mark.slow
 def test_sentinels_are_fenced_until_unpause(node, master, replica):
     [sentinel] = start_sentinels(master, 1, down_after=5000)
     ok(sentinel.command("SENTINEL", "MONITOR", "alias", "127.0.0.1", master.port, 1))
@@ -166,6 +172,18 @@ def test_sentinels_are_fenced_until_unpause(node, master, replica):
     succeeded(ctl("import", "--unpause", source_url(master)))
     assert down_after_ms(sentinel) == 5000
     ok(master.command("SET", "k", 2))
+
+
+@pytest.mark.slow
+def test_sentinels_stay_fenced_if_unpause_cannot_log_in(node, master):
+    [sentinel] = start_sentinels(master, 1, down_after=5000)
+    ok(master.command("ACL", "SETUSER", "mover", "on", ">secret", "~*", "&*", "+@all"))
+    url = source_url(master).replace("//", "//mover:secret@")
+    succeeded(ctl("import", "--cutover", url, node=node))
+    refusal(ctl("import", "--unpause", url.replace("secret", "typo")))
+    assert down_after_ms(sentinel) == DAY_MS + 5000 and holds_writes(master)
+    succeeded(ctl("import", "--unpause", url))
+    assert down_after_ms(sentinel) == 5000
 
 
 @pytest.mark.slow
@@ -194,6 +212,66 @@ def test_a_long_comparison_starts_no_failover(node, master, replica, tmp_path):
     assert "+sdown master" not in sentinel.log.read_text()
 
 
+@pytest.mark.slow
+def test_the_long_pause_begins_only_after_the_sentinels_are_fenced(node, master, tmp_path):
+    [sentinel] = start_sentinels(master, 1, down_after=5000)
+    ok(master.command("CONFIG", "SET", "slowlog-log-slower-than", 0, "slowlog-max-len", 100_000))
+    with RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as running:
+        stall_under_pause(running, node)
+        ok(sentinel.command("ACL", "SETUSER", "default", "-sentinel|set"))
+        ok(node.command("CLIENT", "UNPAUSE"))
+        assert running.wait() == 1 and "SENTINEL SET fails" in running.said()
+    calls = [entry[3] for entry in master.command("SLOWLOG", "GET", -1)]
+    assert max(int(call[2]) for call in calls if call[:2] == [b"CLIENT", b"PAUSE"]) < DAY_MS
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("event", ["write", "failover"])
+def test_an_event_during_the_commit_fails_the_cutover(event, node, master, replica, journals, tmp_path):
+    """A silent Sentinel delays the commit. A stale record of an earlier cutover must not prevent the undo."""
+    journals.mkdir(parents=True, exist_ok=True)
+    (journals / f"fence-127.0.0.1:{master.port}").write_text(f"127.0.0.1:{master.port} {info(master)['run_id']} \n")
+    silent, *others = start_sentinels(master, 3, down_after=30_000)
+    with RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as running:
+        stall_under_pause(running, node)
+        silent.pause()
+        ok(node.command("CLIENT", "UNPAUSE"))
+        running.await_line("pausing the source for 24 hours")
+        if event == "write":
+            assert master.client().pipeline([("CLIENT", "UNPAUSE"), ("SET", "k", 2)]) == ["OK", "OK"]
+        else:
+            ok(replica.command("REPLICAOF", "NO", "ONE"))
+        assert running.wait() == 2 and COMMITTED not in running.said()
+    silent.resume()
+    assert not holds_writes(master) and down_after_ms(others[0]) == 30_000
+
+
+@contextlib.contextmanager
+def importing(server, slot, owner):
+    """Lets a master accept commands for a slot that it does not serve, as the guide describes."""
+    ok(server.command("CLUSTER", "SETSLOT", slot, "IMPORTING", owner.command("CLUSTER", "MYID")))
+    yield lambda *command: ok(server.client().pipeline([("ASKING",), command])[1])
+    ok(server.command("CLUSTER", "SETSLOT", slot, "STABLE"))
+
+
+def test_keys_of_a_foreign_slot_fail_the_import(node, start_reference, tmp_path):
+    stranger, owner, _, slotless = start_valkey_cluster(start_reference)
+    complaint = f":{stranger.port} has keys of slot {key_slot('a')}"
+    with (importing(stranger, key_slot("a"), owner) as ask,
+          RunningImport(tmp_path, node, "--follow", "--only-this-node", source_url(stranger)) as running):
+        running.await_line("press Ctrl-C")
+        ask("SET", "a", "stray")
+        assert running.wait() == 1 and complaint in running.said()
+    assert complaint in refusal(cut_over(owner, node, "--skip-compare"))
+    assert node.command("DBSIZE") == 0
+    with importing(stranger, key_slot("a"), owner) as ask:
+        ask("DEL", "a")
+    with importing(slotless, key_slot("a"), owner) as ask:
+        ask("SET", "a", "stray")
+    assert "has keys of slot" in refusal(ctl("import", "--only-this-node", source_url(slotless), node=node))
+    succeeded(cut_over(owner, node))
+
+
 def test_a_failover_before_the_pause_fails_the_cutover(node, master, replica, tmp_path):
     """The old master does not know yet that it has been replaced."""
     with RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as running:
@@ -209,18 +287,112 @@ def test_the_promotion_of_a_late_replica_fails_the_cutover(node, master, start_r
     with RunningImport(tmp_path, node, "--follow", "--cutover", "--skip-users", source_url(master)) as running:
         running.await_line("starts the cutover")
         follow(late, master)
-
-        def acknowledged():
-            return {line.split("offset=")[1].split(",")[0] for name, line in info(master, "replication").items()
-                    if name in ("slave0", "slave1") and "port=0," in line}
-
-        for _ in range(2):  # The import reads INFO after each acknowledgement.
-            before = acknowledged()
-            master.command("INCR", "n")
-            wait_until("the import acknowledges it", lambda old=before: acknowledged() != old)
+        await_tracked(late)
         ok(late.command("REPLICAOF", "NO", "ONE"))
         running.start_cutover()
         assert running.wait() == 2 and "a failover has promoted" in running.said()
+
+
+@pytest.mark.parametrize("cutover", [[], ["--cutover", "--no-watch"]], ids=["follow", "cutover"])
+@pytest.mark.parametrize("change", ["promoted", "adopted"])
+def test_a_chained_replica_must_stay_in_the_tree(change, cutover, node, master, replica, start_reference, tmp_path):
+    chained = start_reference()
+    with RunningImport(tmp_path, node, "--follow", *cutover, source_url(master)) as running:
+        running.await_line("starts the cutover" if cutover else "press Ctrl-C")
+        follow(chained, replica)
+        await_tracked(chained)
+        if change == "promoted":
+            ok(chained.command("REPLICAOF", "NO", "ONE"))
+        else:
+            follow(chained, start_reference(NO_DELAY))
+        running.process.send_signal(signal.SIGUSR1 if cutover else signal.SIGINT)
+        assert running.wait() == 2 and f":{chained.port}" in running.said()
+    assert info(chained, "clients")["paused_actions"] == "none"
+
+
+def test_a_promoted_replica_that_is_still_listed_fails_the_import(node, master, start_reference, tmp_path):
+    promoted = start_reference()
+    with RunningImport(tmp_path, node, "--follow", source_url(master)) as running:
+        running.await_line("press Ctrl-C")
+        follow(start_reference({"replica-announce-port": promoted.port}), master)
+        assert running.finish() == 2 and f"has promoted 127.0.0.1:{promoted.port}" in running.said()
+    assert "Kiwi is unchanged: a failover" in ctl("import", "--follow", source_url(master), node=node).stderr
+
+
+@pytest.mark.slow
+def test_unpause_after_a_long_pause_starts_no_failover(node, master, replica):
+    [sentinel] = start_sentinels(master, 1, down_after=5000)
+
+    def ping_age_ms():
+        return int(as_dict(sentinel.command("SENTINEL", "MASTER", "mymaster"))["last-ping-sent"])
+
+    succeeded(cut_over(master, node, "--no-watch"))
+    wait_until("a PING is overdue", lambda: ping_age_ms() > 5000, pause=0.2)
+    succeeded(ctl("import", "--unpause", source_url(master)))
+    wait_until("the master answers", lambda: ping_age_ms() == 0)
+    assert down_after_ms(sentinel) == 5000 and "+sdown master" not in sentinel.log.read_text()
+
+
+def test_unpause_asks_before_it_releases_other_shards(node, start_reference):
+    masters = [start_reference({"cluster-enabled": "yes", "cluster-port": free_port(), **NO_DELAY}) for _ in range(2)]
+    form_valkey_cluster(masters, [(0, 99), (100, SLOTS - 1)])
+    for shard in masters:
+        succeeded(cut_over(shard, node, "--only-this-node", "--no-watch"))
+    assert f":{masters[1].port}" in refusal(ctl("import", "--unpause", source_url(masters[0])))
+    succeeded(ctl("import", "--unpause", "--only-this-node", source_url(masters[0])))
+    assert [info(shard, "clients")["paused_actions"] for shard in masters] == ["none", "write"]
+
+
+def test_unpause_of_one_shard_ignores_the_record_of_the_others(node, start_reference, journals):
+    masters = [start_reference({"cluster-enabled": "yes", "cluster-port": free_port(), **NO_DELAY}) for _ in range(2)]
+    form_valkey_cluster(masters, [(0, 99), (100, SLOTS - 1)])
+    succeeded(cut_over(masters[0], node, "--no-watch"))
+    assert "add --yes" in refusal(ctl("import", "--unpause", source_url(masters[0])))
+    succeeded(ctl("import", "--unpause", "--only-this-node", source_url(masters[0])))
+    assert [info(shard, "clients")["paused_actions"] for shard in masters] == ["none", "write"]
+    succeeded(ctl("import", "--unpause", "--only-this-node", source_url(masters[1])))
+    assert not list(journals.glob("fence-*"))
+
+
+def test_unpause_refuses_during_the_watch(node, master, tmp_path):
+    with master.client() as client, RunningImport(tmp_path, node, "--cutover", source_url(master)) as running:
+        client.command("PING")
+        running.await_line(COMMITTED)
+        for host in "127.0.0.1", "localhost":
+            assert "end it first" in refusal(ctl("import", "--unpause", f"redis://{host}:{master.port}"))
+        assert running.finish() == 0
+    succeeded(ctl("import", "--unpause", source_url(master)))
+
+
+@pytest.mark.slow
+def test_unpause_waits_until_sentinel_sees_a_master_again(node, master):
+    [sentinel] = start_sentinels(master, 1, down_after=5000)
+
+    def role():
+        return as_dict(sentinel.command("SENTINEL", "MASTER", "mymaster"))["role-reported"]
+
+    succeeded(cut_over(master, node, "--no-watch"))
+    follow(master, node)
+    ok(master.command("CLIENT", "UNPAUSE"))
+    assert "is a replica" in refusal(ctl("import", "--unpause", source_url(master)))
+    wait_until("Sentinel sees a replica", lambda: role() == "slave", 30, pause=0.2)
+    ok(master.command("REPLICAOF", "NO", "ONE"))
+    succeeded(ctl("import", "--unpause", source_url(master)))
+    assert (role(), down_after_ms(sentinel)) == ("master", 5000)
+
+
+def test_going_back_to_the_paused_source_keeps_later_writes(node, master, replica):
+    succeeded(cut_over(master, node, "--no-watch"))
+    follow(master, node)
+    ok(node.command("SET", "later", 1))
+    for server in master, replica:
+        ok(server.command("CLIENT", "UNPAUSE"))
+    wait_until("the offsets are equal",
+               lambda: len({info(server, "replication")["master_repl_offset"] for server in (master, node)}) == 1)
+    ok(master.command("REPLICAOF", "NO", "ONE"))
+    wait_until("the replica has the write", lambda: replica.command("GET", "later") == b"1")
+    succeeded(ctl("import", "--unpause", source_url(master)))
+    assert master.command("INCR", "later") == 2
 
 
 def test_a_replica_that_has_lost_its_link_is_paused(node, master, replica, tmp_path):
@@ -233,11 +405,17 @@ def test_a_replica_that_has_lost_its_link_is_paused(node, master, replica, tmp_p
     assert info(replica, "clients")["paused_actions"] == "write"
 
 
-def test_a_waiting_import_ends_once_another_has_finished(node, master, tmp_path):
-    with RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as forgotten:
-        forgotten.await_line("starts the cutover")
-        succeeded(cut_over(master, node, "--flush", "--yes", "--no-watch"))
-        assert forgotten.wait() != 0 and "has finished" in forgotten.said()
+def test_one_import_runs_at_a_time(node, master, start_reference, tmp_path):
+    with master.client(), RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as first:
+        first.await_line("starts the cutover")
+        first.process.send_signal(signal.SIGSTOP)
+        other = source_url(start_reference(NO_DELAY))
+        for words in (["--flush", "--yes", other], ["--only-this-node", other], ["--finish"]):
+            assert "another import" in refusal(ctl("import", *words, node=node))
+        first.process.send_signal(signal.SIGCONT)
+        first.start_cutover()
+        first.await_line("clients can move")
+        succeeded(ctl("import", "--only-this-node", other, node=node))  # The watch holds no lock.
 
 
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGKILL, *(
@@ -275,6 +453,15 @@ def test_the_source_is_watched_until_its_clients_have_moved(node, master, replic
         assert running.process.poll() is None
         straggler.close()
         assert running.wait() == 1
+
+
+def test_a_late_write_is_noticed_while_the_stream_cannot_resume(node, master, tmp_path):
+    with master.client() as late, RunningImport(tmp_path, node, "--cutover", source_url(master)) as running:
+        running.await_line("waiting for the clients to move")
+        late.pipeline([("CONFIG", "SET", "maxclients", 1), ("CLIENT", "KILL", "TYPE", "replica"),
+                       ("CLIENT", "UNPAUSE"), ("SET", "late", 1)])
+        assert running.wait() == 2 and "may have taken writes that Kiwi lacks" in running.said()
+        ok(late.command("CONFIG", "SET", "maxclients", 100))
 
 
 def test_a_restart_of_the_watched_source_is_reported(node, master, tmp_path):
@@ -361,3 +548,32 @@ def test_flush_asks_on_a_terminal(node, master, answer, code, value):
                               capture_output=True, text=True, timeout=60)
     assert done.returncode == code and "--flush deletes the 1 keys" in done.stderr, done
     assert node.command("GET", "k") == value
+
+
+def test_an_interrupt_keeps_unpause_from_releasing_the_source(node, master, replica):
+    succeeded(ctl("import", "--cutover", "--no-watch", source_url(master), node=node))
+    with master.client() as watcher:
+        replica.pause()
+        command = ctl_command("import", "--unpause", source_url(master))
+        with subprocess.Popen(command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
+            wait_until("it has connected", lambda: b"name=kiwi-ctl-import" in watcher.command("CLIENT", "LIST"))
+            process.send_signal(signal.SIGINT)
+            replica.resume()
+            assert "the source stays paused" in process.communicate(timeout=60)[1]
+    assert holds_writes(master)
+
+
+def test_a_master_may_close_its_idle_connection(node, start_reference):
+    masters = [start_reference({"cluster-enabled": "yes", "cluster-port": free_port(), **NO_DELAY}) for _ in range(2)]
+    form_valkey_cluster(masters, [(0, SLOTS // 2 - 1), (SLOTS // 2, SLOTS - 1)])
+    for master in masters:
+        ok(master.command("CONFIG", "SET", "repl-diskless-sync-delay", 3, "timeout", 1))
+    succeeded(ctl("import", source_url(masters[0]), node=node))
+
+
+def test_any_node_of_a_cluster_names_it_for_unpause(node, start_reference):
+    servers = start_valkey_cluster(start_reference)
+    replica = source_url(servers[2])
+    succeeded(ctl("import", "--cutover", "--no-watch", replica, node=node))
+    succeeded(ctl("import", "--unpause", "--yes", replica))
+    assert {info(server, "clients")["paused_actions"] for server in servers} == {"none"}

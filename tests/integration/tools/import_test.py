@@ -216,7 +216,7 @@ def test_a_key_extended_in_time_stays(node, start_reference):
 
 @pytest.mark.slow
 def test_an_import_resumes_after_a_broken_connection(node, start_reference):
-    """The import goes on where it was, and ends when Redis does."""
+    """The import continues where it was."""
     reference = start_reference(NO_DELAY)
     client = reference.client()
     ours = node.client()
@@ -229,8 +229,7 @@ def test_an_import_resumes_after_a_broken_connection(node, start_reference):
         assert client.command("WAIT", 1, 20000) == 1, "Redis sees what is safe in Kiwi"
         assert ours.pipeline([("GET", "n"), ("GET", "m"), ("LLEN", "l")]) == [b"50", b"50", 50]
         client.command("SET", "last", "one")
-        reference.stop()
-        assert run.process.wait(60) == 0 and "nothing was compared: the source has ended" in run.said(), run.said()
+        assert run.stop() == 0, run.said()
     assert ours.command("GET", "last") == b"one"
 
 
@@ -435,12 +434,11 @@ def test_a_cutover_from_kiwi_outlasts_a_new_leader_and_pauses_all_nodes(node, cl
 def test_a_node_of_kiwi_is_not_mistaken_for_its_cluster(cluster, start_cluster):
     """Both clusters have the same id."""
     source = cluster.followers()[0]
+    assert "this cluster itself" in refusal(ctl("import", "--flush", url(source), node=source))
     with Import(start_cluster().leader(), source) as run:
         run.wait_close()
-        done = ctl("import", "--flush", url(source), node=source)
-        assert done.returncode == 1 and "this cluster itself" in done.stderr, done
         source.kill()
-        assert run.process.wait(60) == 2 and "the others may take writes" in run.said(), run.said()
+        assert run.process.wait(60) == 2 and "may lack its last writes" in run.said(), run.said()
 
 
 @pytest.mark.soak
@@ -530,13 +528,13 @@ def test_a_replica_without_its_master_is_never_caught_up(psync, node, start_refe
         running.await_line("compares only it")
 
 
-def test_the_end_of_a_master_with_a_replica_completes_nothing(node, start_reference):
+def test_the_end_of_the_source_completes_nothing(node, start_reference, journals):
     master = start_reference(NO_DELAY)
-    follow(start_reference(), master)
     with Import(node, master) as run:
         run.wait_close()
         master.stop()
-        assert run.stop() == 2 and "the others may take writes" in run.said(), run.said()
+        assert run.stop() == 2 and "may lack its last writes" in run.said(), run.said()
+    assert not list(journals.glob("cutover-*"))
 
 
 @pytest.mark.parametrize("psync", [True, False])
@@ -605,6 +603,115 @@ def test_a_repeated_import_deletes_the_users_and_libraries_that_the_source_has_d
     succeeded(ctl("import", url(source), node=node))
     assert node.command("ACL", "USERS") == [b"default", b"own"]
     assert [pairs(library)[b"library_name"] for library in node.command("FUNCTION", "LIST")] == [b"own"]
+
+
+def test_a_library_is_deleted_however_it_came_and_whenever_it_went(node, start_reference, tmp_path):
+    source = start_reference(NO_DELAY)
+    with Import(node, source) as run:
+        run.wait_close()
+        source.command("FUNCTION", "LOAD", LIBRARY)
+        wait_until("it arrives", lambda: node.command("FUNCTION", "LIST"))
+        source.command("SET", "k", 1)
+        wait_until("the next write arrives", lambda: node.command("GET", "k"))
+    source.command("CONFIG", "SET", "repl-diskless-sync-delay", 600)
+    with RunningImport(tmp_path, node, url(source)) as running:
+        running.await_line("waiting for the source")
+        source.client().pipeline([("FUNCTION", "DELETE", "lib"), ("CONFIG", "SET", "repl-diskless-sync-delay", 0)])
+        assert running.wait() == 0
+    assert node.command("FUNCTION", "LIST") == []
+
+
+def test_flush_asks_before_it_overwrites_a_library(node, start_reference):
+    source = start_reference(NO_DELAY)
+    source.command("FUNCTION", "LOAD", LIBRARY)
+    node.command("FUNCTION", "LOAD", LIBRARY.replace("42", "43"))
+    assert "these libraries: lib" in refusal(ctl("import", "--flush", url(source), node=node))
+    assert node.command("FCALL", "answer", 0) == 43
+    succeeded(ctl("import", "--flush", "--yes", url(source), node=node))
+    assert node.command("FCALL", "answer", 0) == 42
+
+
+def test_the_journal_covers_keys_that_change_their_database(node, start_reference):
+    source = start_reference(NO_DELAY)
+    source.client().pipeline([("SET", "stays", 1), ("SET", "session", 1)])
+    with Import(node, source) as run:
+        run.wait_close()
+        source.command("MOVE", "session", 1)
+        wait_until("it arrives", lambda: node.command("DEL", "session", db=1))
+    assert missing(refusal(ctl("import", url(source), node=node))) == ["the key session in database 1"]
+
+
+def test_a_refusal_by_kiwi_fails_the_comparison(node, start_reference):
+    source = start_reference(NO_DELAY)
+    source.command("SET", "k", 1)
+    node.command("ACL", "SETUSER", "default", "-dump")
+    done = ctl("import", "--cutover", "--no-watch", "--skip-users", url(source), node=node)
+    assert done.returncode == 2 and "the comparison did not finish" in done.stderr, done
+
+
+def test_the_stream_of_a_replica_begins_in_its_current_database(node, start_reference):
+    master, replica = start_reference(NO_DELAY), start_reference(NO_DELAY)
+    follow(replica, master)
+    master.command("SET", "k", "old", db=3)
+    wait_until("the replica has the key", lambda: replica.command("GET", "k", db=3))
+    with Import(node, replica) as run:
+        run.wait_close()
+        master.command("SET", "k", "new", db=3)
+        wait_until("the write arrives", lambda: b"new" in (node.command("GET", "k"), node.command("GET", "k", db=3)))
+    assert node.command("GET", "k") is None
+
+
+@pytest.mark.parametrize("psync, command", [(True, "acl"), (True, "info"), (True, "exists"), (False, "function")])
+def test_a_refusal_after_the_start_fails_the_import(psync, command, node, start_reference, tmp_path):
+    source = start_reference(NO_DELAY)
+    source.client().pipeline([("SET", "k", 1), ("FUNCTION", "LOAD", LIBRARY)])
+    address = managed_url([source])
+    if psync:
+        source.command("ACL", "SETUSER", "tenant", "+@all")
+    with RunningImport(tmp_path, node, "--follow", address) as running:
+        running.await_line("stop the writers")
+        source.command("ACL", "SETUSER", "tenant", f"-{command}")
+        assert running.finish() != 0 and "NOPERM" in running.said()
+    assert node.command("FCALL", "answer", 0) == 42
+
+
+def test_the_journal_outlasts_a_change_of_members_and_another_import(cluster, start_reference):
+    node, source, other = cluster.leader(), start_reference(NO_DELAY), start_reference(NO_DELAY)
+    source.client().pipeline([("MSET", "k", 1, "session", 1), ("ACL", "SETUSER", "revoked", "on", ">old")])
+    with Import(node, source) as run:
+        run.wait_close()
+    assert node.client().pipeline([("DEL", "session"), ("ACL", "DELUSER", "revoked")]) == [1, 1]
+    succeeded(ctl("remove", "--yes", cluster.followers()[0].id, node=node))
+    succeeded(ctl("import", url(other), node=node))
+    assert missing(refusal(ctl("import", url(source), node=node))) == ["the key session in database 0"]
+    assert node.command("ACL", "USERS") == [b"default"]
+
+
+def test_replayed_commands_spare_the_libraries_and_scripts_of_kiwi(node, client, tmp_path):
+    def replay(*commands):
+        (tmp_path / "appendonly.aof").write_bytes(b"".join(encode(*command) for command in commands))
+        return ctl("import", tmp_path / "appendonly.aof", node=node)
+
+    def dump(code):
+        return client.pipeline([("FUNCTION", "FLUSH"), ("FUNCTION", "LOAD", code), ("FUNCTION", "DUMP")])[-1]
+
+    changed = OWN_LIBRARY.replace("42", "43")
+    theirs, clashing, _ = dump(LIBRARY), dump(changed), dump(OWN_LIBRARY)
+    script = client.command("SCRIPT", "LOAD", "return 1")
+    for words in (["LOAD", "REPLACE", changed], ["RESTORE", clashing, "REPLACE"]):
+        assert missing(refusal(replay(["FUNCTION", *words]))) == ["the library own"]
+    for words in (["FLUSH"], ["DELETE", "own"], ["RESTORE", theirs, "FLUSH"]):
+        assert "Kiwi keeps its library own" in replay(["FUNCTION", *words]).stderr
+    client.command("FUNCTION", "DELETE", "lib")
+    succeeded(replay(("FUNCTION", "RESTORE", theirs), ("FUNCTION", "DELETE", "lib"), ("SCRIPT", "FLUSH")))
+    assert client.pipeline([("FCALL", "own", 0), ("EVALSHA", script, 0)]) == [42, 1]
+
+
+def test_the_empty_hash_of_redis_6_2_is_left_out(node, tmp_path):
+    path = tmp_path / "dump.rdb"
+    path.write_bytes(rdb_file(b"\x0d\1h\x0b\x0b\0\0\0\x0a\0\0\0\0\0\xff"))
+    done = ctl("import", path, node=node)
+    assert done.returncode == 0 and "a hash without fields" in done.stderr, done
 
 
 def test_a_mistyped_url_is_not_repeated():

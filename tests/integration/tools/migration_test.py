@@ -40,6 +40,10 @@ class PortableGenerator(ReplicatedGenerator):
         unportable = (
             b"zrangestore" in words or  # It can crash Redis 6.2.6, as can a huge offset of SETRANGE.
             words[:1] == [b"setrange"] and len(b"".join(words[2:3])) > 18 or
+            # Redis 6.2.6 overflows on a huge count, and then crashes or sends a part of its reply.
+            words[:1] == [b"sort"] and any(len(word) > 18 and word.isdigit() for word in words) or
+            # Redis 6.2.6 creates the hash before it refuses an infinite sum, and keeps it without fields.
+            words[:1] == [b"hincrbyfloat"] and b"inf" in b"".join(words[3:]) or
             words[:1] == [b"lset"] and len(b"".join(words[2:3])) > 9)  # Newer servers cut the index to 32 bits.
         return None if unportable else command
 
@@ -288,3 +292,30 @@ def test_the_stock_file_starts_kiwi(peer, tmp_path):
     stock = paths.peer(peer).parents[1] / "etc" / "redis.conf"
     server = ConfiguredServer(stock.read_text(), {"pidfile": tmp_path / "pid"}).start()
     assert server.command("SET", "a", 1) == "OK"
+
+
+def test_slow_replies_shorten_no_expiry_time(node, tmp_path):
+    source = start_peer("redis-6.2")
+    keys = [f"k{i}" for i in range(60_000)]
+    earliest_ms = time.time() * 1000 + HOUR_MS
+    source.client().pipeline([("SET", key, 1, "PX", HOUR_MS) for key in keys])
+    with RunningImport(tmp_path, node, "--cutover", "--no-watch", source_url(source)) as running:
+        wait_until("it compares", lambda: "cmdstat_pttl" in info(source, "commandstats"), pause=0.001)
+        for _ in range(4):
+            source.command("DEBUG", "SLEEP", 2.6)
+            time.sleep(0.03)
+        assert running.wait() == 0
+    assert min(node.client().pipeline([("PEXPIRETIME", key) for key in keys])) > earliest_ms - 1000
+
+
+def test_the_comparison_with_redis_6_deletes_no_key_that_a_killed_import_has_held(node, tmp_path):
+    source = start_peer("redis-6.2", NO_DELAY)
+    assert source.client().pipeline([("HSET", "cart", "a", 1), ("EXPIRE", "cart", 120)]) == [1, 1]
+    with RunningImport(tmp_path, node, "--follow", source_url(source)) as running:
+        running.await_line("press Ctrl-C")
+        running.process.kill()
+    assert source.command("DEL", "cart") == node.command("HSET", "cart", "new", 1) == 1
+    with RunningImport(tmp_path, node, "--follow", source_url(source)) as running:
+        time.sleep(63)  # The import has now run for longer than the key has left.
+        assert running.finish() == 1 and "only Kiwi has it" in running.said()
+    assert node.command("HGET", "cart", "new") == b"1"

@@ -275,6 +275,7 @@ def test_migrate_moves_keys_to_another_server(start_reference, client):
     assert client.command(*move, "c", 2, 5000).startswith("ERR Target instance replied with error: BUSYKEY")
     assert client.command(*move, "c", 2, 5000, "REPLACE") == "OK" and client.command("EXISTS", "c") == 0
     assert client.command("MIGRATE", "127.0.0.1", free_port(), "b", 0, 100).startswith("IOERR ")
+    assert client.command("MIGRATE", "127.0.0.1", 2**32 + other.port, "b", 0, 100).startswith("IOERR ")
     assert client.command("EVAL", "return redis.call('MIGRATE', 'h', 1, 'b', 0, 100)", 0).startswith("ERR ")
     assert client.command("EXISTS", "b") == 1
 

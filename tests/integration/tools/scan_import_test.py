@@ -7,7 +7,7 @@ from testing import redis_diff
 from testing.ctl import RunningImport, ctl, refusal, succeeded
 from testing.migration import Counter, managed_url
 from testing.replication import LIBRARY, ReplicatedGenerator, holds_writes, random_commands
-from testing.resp import ok
+from testing.resp import info, ok
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.usefixtures("journals")
@@ -64,8 +64,10 @@ def test_changes_arrive_with_and_without_notifications(events, forbidden, rescan
 def test_lost_notifications_cause_a_rescan(node, source, tmp_path):
     with RunningImport(tmp_path, node, "--follow", managed_url([source])) as running:
         running.await_line("caught up")
+        wait_until("the import has all its connections",
+                   lambda: source.command("CLIENT", "LIST").count(b" user=tenant ") == 3)
         replies = source.client().pipeline([("MULTI",), ("CLIENT", "KILL", "USER", "tenant"), ("DEL", "k"), ("EXEC",)])
-        assert replies[-1] == [2, 1]
+        assert replies[-1] == [3, 1]
         await_value(node, "k", None)
         running.await_line("notifications were lost")
         assert running.finish() == 0
@@ -157,3 +159,35 @@ def test_scanned_keys_reach_their_shards(start_shards, source, tmp_path):
         ok(source.command("RENAME", *keys))
         assert running.finish() == 0
     assert [shards.command("GET", key) for key in keys] == [None, b"moved"]
+
+
+def test_a_late_write_that_changes_no_value_is_reported(node, source, tmp_path):
+    straggler = source.client()
+    ok(straggler.command("SET", "same", 1))
+    with RunningImport(tmp_path, node, "--cutover", managed_url([source])) as running:
+        running.await_line("clients can move")
+        straggler.pipeline([("CLIENT", "UNPAUSE"), ("SET", "same", 1)])
+        running.await_line("a write to an unknown key")
+        assert running.finish() != 0
+
+
+@pytest.mark.slow
+def test_a_scan_does_not_continue_in_a_restarted_source(node, source, tmp_path):
+    keys, scans = 40_000, []
+    source.client().pipeline([("EVAL", f"for i = 2, {keys} do redis.call('SET', i, ARGV[1]) end", 0, "v" * 500),
+                              ("SAVE",)])
+
+    def has_stalled():
+        scans.append(info(source, "commandstats")["cmdstat_scan"])
+        return scans[-2:-1] == scans[-1:]
+    with RunningImport(tmp_path, node, managed_url([source])) as running:
+        wait_until("the copy has begun", lambda: node.command("DBSIZE") > 0)
+        node.pause()
+        wait_until("the import waits for Kiwi", has_stalled, pause=0.5)
+        source.stop()
+        source.start()
+        wait_until("the source has loaded its keys", lambda: source.ask("DBSIZE") == keys)
+        managed_url([source])  # The restart has dropped the user.
+        node.resume()
+        running.wait()
+        assert "has restarted" in running.said() or node.command("DBSIZE") == keys

@@ -1,0 +1,62 @@
+// Copies the function libraries of a source to Kiwi (docs/decisions/067).
+#pragma once
+
+#include <map>
+#include <optional>
+#include <set>
+#include <string>
+
+#include "ctl/import/report.h"
+#include "ctl/queries.h"
+
+namespace kiwi::ctl {
+
+// Tracks the libraries of each server of the source; `server` is its index. Only Copy changes Kiwi. It replaces or
+// deletes only a version that an import has loaded and only this source has, or that the operator has given up, and reports
+// the others. Not thread-safe.
+class LibraryCopier {
+ public:
+  LibraryCopier(Queryable* kiwi, ImportReport* report) : kiwi_(kiwi), report_(report) {}
+
+  // Reads the record of earlier imports. Call this first. With `same_source`, the libraries that they have loaded
+  // from `source` count as this import's.
+  void Open(const std::string& cluster_id, const std::string& source, bool same_source);
+  // Lets Copy overwrite Kiwi's present libraries. Returns the newly affected names, which the operator must confirm.
+  Result<std::string> AllowOverwrite();
+  // Lets Copy load libraries again that were deleted in Kiwi after an earlier import.
+  void AllowReload() { reloads_ = true; }
+  // Keeps the libraries of earlier imports. Use this if the source's libraries are unknown.
+  void Disown() { ours_.clear(); }
+
+  // The caller may change the result.
+  Libraries& of(size_t server) { return servers_[server]; }
+  Status Add(size_t server, const std::string& code);
+  // Applies a FUNCTION command to the server's libraries, and calls Copy.
+  Status Replay(size_t server, const Command& command);
+  // Brings Kiwi up to date. Requires that all libraries of the source are known.
+  Status Copy();
+
+  bool IsOurs(const std::string& code) const;
+  size_t count() const { return handled_.size(); }
+
+ private:
+  bool MayReplace(const std::string& code) const {
+    return IsOurs(code) || given_up_.contains(code);
+  }
+  Status Load(const std::string& name, const std::string& code, const std::string& in_kiwi);
+  Status RestoreMissing(const Libraries& deleted);
+  void Forget(const std::string& code);
+
+  Queryable* const kiwi_;
+  ImportReport* const report_;
+  std::string source_;
+  std::optional<StateFile>
+      record_;                      // One line for each loaded version and each source that has it.
+  std::set<std::string> ours_;      // Hashes.
+  std::set<std::string> given_up_;  // Code.
+  std::map<size_t, Libraries> servers_;
+  Libraries handled_;  // The versions that were copied or reported.
+  bool reloads_ = false;
+};
+
+}  // namespace kiwi::ctl
