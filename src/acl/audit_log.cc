@@ -22,6 +22,7 @@
 #include "base/thread.h"
 #include "commands/core/once_call.h"
 #include "commands/core/spec.h"
+#include "protocol/reply_check.h"
 
 namespace kiwi::acl {
 
@@ -31,14 +32,15 @@ namespace kiwi::acl {
 // full disk never delays the caller. The lines wait in memory, and those that do not fit are
 // counted.
 
-// Classifies lines by who can cause them. A flood of one class cannot displace the classes listed before it.
+// The priority of an audit line, by who can cause it. Each class may fill a smaller share of the queue than the one
+// before it, so a flood of its lines cannot displace more important ones.
 enum class AuditClass : uint8_t {
   kAction,    // A permitted command. May use the whole queue.
   kAccess,    // A user's login or denial. May use half of the queue.
   kStranger,  // Caused without a login. May use a quarter of the queue, at a limited rate.
 };
 
-// The class is thread-safe.
+// Appends lines to the audit log file on a writer thread. Thread-safe.
 class AuditFile {
  public:
   // Returns the line that reports `count` lost lines.
@@ -67,13 +69,13 @@ class AuditFile {
 
 namespace {
 
-// Clients without a login may cause a burst of lines, and then one line in each interval.
+// The rate limit for lines caused by clients without a login: a burst of kStrangerBurst, and then one per interval.
 constexpr int64_t kStrangerBurst = 1000;
 constexpr int64_t kStrangerIntervalNs = 100'000'000;
 // The interval at which the writer syncs the file and reports losses.
 constexpr int64_t kAuditSyncNs = 1'000'000'000;
 constexpr int64_t kAuditStopNs = 2'000'000'000;
-// The writer pauses between two rounds, so that callers need not wake it.
+// The writer thread polls the queue at this interval, so that callers need not wake it.
 constexpr std::chrono::milliseconds kAuditPause(20);
 
 void ToCategories(const config::Value& value, uint32_t* categories) {
@@ -142,14 +144,14 @@ class AuditFile::Queue {
     return true;
   }
 
-  // Returns the time at which the writer gives up, or 0 if it has not been stopped.
+  // Sleeps for up to kAuditPause. Returns the deadline for the last writes if Stop was called, or else 0.
   int64_t Pause() KIWI_EXCLUDES(mu_) {
     MutexLock lock(mu_);
     changed_.WaitFor(mu_, kAuditPause);
     return stop_by_ns_;
   }
 
-  // Returns true if no line that was added before the call remains.
+  // Writes the queued lines, and syncs the file if `syncs` is set. Returns false if some of them could not be written.
   bool WriteRound(bool syncs) KIWI_EXCLUDES(mu_) {
     if (!taken_.empty() && !WriteTaken()) return false;
     Take(/*with_losses=*/syncs);
@@ -202,7 +204,7 @@ class AuditFile::Queue {
   CondVar changed_;
   std::string added_ KIWI_GUARDED_BY(mu_);
   AuditStats stats_ KIWI_GUARDED_BY(mu_);
-  // The time from which a full burst is allowed again.
+  // The state of the rate limit in AdmitStranger: the time from which a full burst is allowed again.
   int64_t strangers_paid_ns_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t stop_by_ns_ KIWI_GUARDED_BY(mu_) = 0;
   bool ended_ KIWI_GUARDED_BY(mu_) = false;
@@ -235,28 +237,9 @@ namespace {
 using AuditLine = nlohmann::ordered_json;
 
 constexpr size_t kAuditKeysMax = 16;
-// Large enough for the names of all options, and small enough for a line to fit into the smallest
-// queue.
+// The most bytes of names in one line. Enough for a CONFIG SET of all options, yet a line fits the smallest queue.
 constexpr size_t kAuditNamesBytesMax = 16 << 10;
 constexpr size_t kAuditNameBytesMax = 256;
-
-// The arguments that name what a command acts on. All other arguments may be values or secrets.
-struct NamingArgs {
-  std::string_view command;
-  size_t first;
-  size_t step = 0;  // 0 if there is only one such argument.
-};
-constexpr NamingArgs kNamingArgs[] = {
-    {"acl|deluser", 2, 1},    {"acl|getuser", 2},
-    {"acl|setuser", 2},       {"config|get", 2, 1},
-    {"config|set", 2, 2},     {"evalsha", 1},
-    {"evalsha_ro", 1},        {"fcall", 1},
-    {"fcall_ro", 1},          {"function|delete", 2},
-    {"raft.backup", 1},       {"raft.transfer_leader", 1},
-    {"raft.node|add", 2},     {"raft.node|remove", 2},
-    {"raft.node|promote", 2}, {"shard|add", 2},
-    {"shard|drain", 2},       {"shard|remove", 2},
-};
 
 // Escapes `bytes` as printable ASCII. A long text is truncated, and then ends with "\...".
 std::string AuditText(std::string_view bytes) {
@@ -282,9 +265,10 @@ void AddAuditNames(const auto& names, size_t first, size_t step, AuditCall* call
 }
 
 void AddNamingArgs(const commands::Command& command, commands::Args args, AuditCall* call) {
-  const auto* const row = std::ranges::find(kNamingArgs, command.full_name, &NamingArgs::command);
-  if (row == std::end(kNamingArgs)) return;
-  AddAuditNames(args, row->first, row->step != 0 ? row->step : args.size(), call);
+  const commands::KeyRange range = command.spec->audited;
+  if (range.first == 0) return;
+  const size_t step = range.last < 0 ? static_cast<size_t>(range.step) : args.size();
+  AddAuditNames(args, static_cast<size_t>(range.first), step, call);
 }
 
 void WriteAuditNames(const AuditCall& call, AuditLine& line) {
@@ -362,7 +346,7 @@ std::optional<AuditCall> AuditLog::Describe(const commands::Command& command, co
   // Omit the error code of a script or a ONCE, because a client can choose it and so could forge a denial.
   if (result == AuditResult::kError && (script || once)) error = {};
   if (denied) error = "NOPERM";
-  const bool anonymous = error.starts_with("NOAUTH ");
+  const bool anonymous = protocol::ErrorCode(error) == "NOAUTH";
   if (denied || anonymous || (result == AuditResult::kRefused && error.ends_with(kOptionDenied)))
     result = AuditResult::kDenied;
 
@@ -374,7 +358,7 @@ std::optional<AuditCall> AuditLog::Describe(const commands::Command& command, co
   AuditCall call;
   call.command = &inner.command;
   call.result = result;
-  call.error = AuditText(error.substr(0, error.find(' ')));
+  call.error = AuditText(protocol::ErrorCode(error));
   call.denied = denied.kind;
   if (once) call.context = "once";
   // Name the arguments only if the call was valid, because otherwise a password may stand in the place of a name.
@@ -416,7 +400,7 @@ void AuditLog::AddLogin(const AuditClient& client, bool accepted, LoginMethod me
   AddAuditClient(client, line);
   if (method == LoginMethod::kCertificate) line["method"] = "certificate";
   line["result"] = accepted ? "ok" : "denied";
-  // A login on the Sentinel port counts as a stranger's, because that port may have no password.
+  // Rate-limit logins on the Sentinel port like failed ones, because that port may have no password.
   const bool stranger = !accepted || client.sentinel_port;
   file_->Add(EndAuditLine(line), stranger ? AuditClass::kStranger : AuditClass::kAccess);
 }

@@ -46,8 +46,8 @@ void ReplyCheckpointError(Context& ctx, const Status& status) {
   }
 }
 
-// Operators copy the checkpoint after SAVE or BGSAVE, so it must hold all acknowledged writes, as a
-// backup does. Returns false after writing an error.
+// Waits until this node has applied all acknowledged writes, because operators copy the checkpoint after SAVE or BGSAVE
+// as a backup. Returns false after writing an error.
 bool CatchUpToSave(Context& ctx) {
   const Status status = ctx.server->keyspace->CatchUp();
   if (!status.ok()) ctx.reply.Error("ERR cannot save: " + std::string(status.message()));
@@ -70,7 +70,7 @@ void BgSave(Context& ctx) {
   ctx.reply.Simple("Background saving started");
 }
 
-// A checkpoint bounds Kiwi's log, as a rewrite bounds Redis's append-only file.
+// Starts a checkpoint, which shortens Kiwi's log as a rewrite shortens Redis's append-only file.
 void BgRewriteAof(Context& ctx) {
   const Status status = StartCheckpoint(ctx);
   if (status.code() == StatusCode::kBusy) {
@@ -84,8 +84,8 @@ void BgRewriteAof(Context& ctx) {
 
 void Snapshot(Context& ctx) { ReplyChange(ctx, WaitCheckpoint(ctx)); }
 
-// Waits until a backup would hold all acknowledged writes, unless the option STALE follows the first
-// argument. Returns false after writing an error.
+// If the command `begins` a backup and lacks the option STALE, waits until this node has applied all acknowledged
+// writes. Returns false after writing an error.
 bool PrepareBackup(Context& ctx, bool begins) {
   const bool stale = ctx.args.size() == 3 && EqualsIgnoreCase(ctx.args[2], "stale");
   if (ctx.args.size() > 2 && !stale) {
@@ -221,7 +221,8 @@ constexpr CommandSpec kRaftBackupCommands[] = {
     Spec("raft.backup", Backup, -2, kWithData, kNoKeys,
          {"file-name [STALE]", "7.0.0", "O(N) where N is the number of keys",
           "Writes a backup of all acknowledged writes into a new file of this node's folder for "
-          "backups. With STALE, it saves what the node has, without asking the leader."}),
+          "backups. With STALE, it saves what the node has, without asking the leader."},
+         {.audited = {1, 1, 1}}),
     Spec("raft.fetch_backup", FetchBackup, -2, kWithData, kNoKeys,
          {"offset [STALE]", "7.0.0", "O(N) where N is the number of keys, over all pieces",
           "Returns the next piece of a backup, from an offset on. Offset 0 begins a new backup, as "

@@ -18,14 +18,6 @@ namespace {
 using keyspace::KeyspaceOptions;
 using keyspace::Setting;
 
-KeyspaceOptions SettingsInForce(request::Engine& engine) {
-  KeyspaceOptions options;
-  for (const Setting& setting : keyspace::kSettings) {
-    options.*setting.value = engine.keyspace().Get(setting.value);
-  }
-  return options;
-}
-
 // Records the feature level of this build for a node without peers. Members of a larger cluster announce theirs
 // (membership/address_book.h).
 void RecordFeatureLevel(raft::Node& node) {
@@ -57,7 +49,7 @@ bool IsOnlyMember(request::Engine& engine) {
 // Changes the `named` settings through the log, all or none. Blocks until the change is applied.
 Status ChangeSettings(request::Engine& engine, const KeyspaceOptions& wanted,
                       FunctionRef<bool(const Setting&)> named) {
-  // An equal value is logged too: this node's copy may be out of date, or other shards may lack it.
+  // Log unchanged values too: this node's copy may be out of date, or other shards may lack the value.
   std::vector<std::string> args = {std::string(commands::kConfigCommand)};
   for (const Setting& setting : keyspace::kSettings) {
     if (!named(setting)) continue;
@@ -74,7 +66,7 @@ Status CheckOutsideTransaction() {
 }  // namespace
 
 std::vector<std::string> SettingsWriteOf(const commands::Command& command, commands::Args args) {
-  if (command.full_name != "config|set" || args.size() % 2 != 0) return {};
+  if (!command.Is(commands::Special::kConfigSet) || args.size() % 2 != 0) return {};
   std::vector<std::string> write = {std::string(commands::kConfigCommand)};
   for (size_t i = 2; i < args.size(); i += 2) {
     const std::optional<size_t> option = config::FindOption(args[i]);
@@ -114,6 +106,15 @@ void ClusterConfig::Bind(config::Config* config) {
   config->SetUsersInForce([this] { return configured_users_.Lines(); });
 }
 
+Status ClusterConfig::Prepare() {
+  engine_.SetFirstCommands({commands::MakeFirstConfigCommand(settings_), FirstUsersCommand()});
+  return PresumeNewestUsers();
+}
+
+std::vector<std::string> ClusterConfig::FirstUsersCommand() const {
+  return acl::MakeUsersCommand(acl::kFirstUsersCommand, configured_users_.table());
+}
+
 Status ClusterConfig::PresumeNewestUsers() {
   if (!engine_.spared_records().Freeze().empty()) {
     users_.Presume(engine_.spared_records());
@@ -132,8 +133,7 @@ Status ClusterConfig::PresumeNewestUsers() {
     if (!read.ok())
       KIWI_LOG(kWarn, "cannot read the newest users from the log error=\"{}\"", read.ToString());
   }
-  request::ApplyUserChange(
-      acl::MakeUsersCommand(acl::kFirstUsersCommand, configured_users_.table()), newest);
+  request::ApplyUserChange(FirstUsersCommand(), newest);
   users_.Presume(newest);
   return {};
 }
@@ -197,32 +197,22 @@ void ClusterConfig::Maintain() {
 }
 
 void ClusterConfig::Compare() {
-  if (!settings_compared_ && engine_.keyspace().settled()) ReportSettings();
-  if (!users_compared_) {
+  {
     const keyspace::StripeLock lock(engine_.keyspace(), keyspace::StripeSet::Of(0),
                                     keyspace::LockMode::kShared, MayBlock::kNo);
     if (!lock.held()) return;  // The next call tries again.
-    if (acl::UsersAreSettled(engine_.keyspace().records())) ReportUsers();
+    if (acl::UsersAreSettled(engine_.keyspace().records())) {
+      ReportSettings();
+      ReportUsers();
+      step_ = Step::kDone;
+      return;
+    }
   }
-  if (settings_compared_ && users_compared_) {
-    step_ = Step::kDone;
-  } else if (!engine_.node().is_leader()) {
-    step_ = Step::kAsk;  // The leader is about to propose its configuration.
-  } else {
-    step_ = Step::kWait;
-    proposals_ = (settings_compared_ ? 0 : 1) + (users_compared_ ? 0 : 1);
-    if (!settings_compared_)
-      ProposeFirst("settings", commands::MakeConfigCommand(commands::kFirstConfigCommand,
-                                                           SettingsInForce(engine_), settings_));
-    if (!users_compared_)
-      ProposeFirst("users",
-                   acl::MakeUsersCommand(acl::kFirstUsersCommand, configured_users_.table()));
-    engine_.node().Kick(request::ThreadMayBlock());
-  }
+  if (engine_.node().is_leader()) return ProposeFirstUsers();
+  step_ = Step::kAsk;  // Ask again later: the leader will propose its users.
 }
 
 void ClusterConfig::ReportSettings() {
-  settings_compared_ = true;
   for (const Setting& setting : keyspace::kSettings) {
     const int64_t in_force = engine_.keyspace().Get(setting.value);
     if (in_force == settings_.*setting.value) continue;
@@ -234,7 +224,6 @@ void ClusterConfig::ReportSettings() {
 }
 
 void ClusterConfig::ReportUsers() {
-  users_compared_ = true;
   if (configured_users_.DetectLocalPassword()) {
     KIWI_LOG(
         kWarn,
@@ -246,16 +235,18 @@ void ClusterConfig::ReportUsers() {
   configured_users_.ReportDifferences(engine_.keyspace().records());
 }
 
-void ClusterConfig::ProposeFirst(const char* what, const std::vector<std::string>& command) {
+void ClusterConfig::ProposeFirstUsers() {
+  step_ = Step::kWait;
   request::InternalWrite::Propose(
-      engine_.node(), runtime::Priority::kHigh, 0, command,
-      [this, what](const request::WriteResult& reply) {
+      engine_.node(), runtime::Priority::kHigh, 0, FirstUsersCommand(),
+      [this](const request::WriteResult& reply) {
         if (!reply.ok()) {
-          KIWI_LOG(kWarn, "cannot store the {} of the new cluster, trying again error=\"{}\"", what,
+          KIWI_LOG(kWarn, "cannot store the users of the new cluster, trying again error=\"{}\"",
                    reply.status().message());
         }
-        if (--proposals_ == 0) step_ = Step::kAsk;
+        step_ = Step::kAsk;
       });
+  engine_.node().Kick(request::ThreadMayBlock());
 }
 
 }  // namespace kiwi::membership

@@ -1,13 +1,16 @@
 // Brings the replicated part of this node's configuration into the log: the settings (keyspace/settings.h) and the ACL
 // users.
 //
-// A node without peers applies its configuration at every start. A new cluster takes that of its first leader. From
-// then on the cluster's state counts, only commands change it, and a node whose configuration differs logs a warning.
-// Applying the files instead would revive a revoked user whenever a member starts with an old file. The only node of a
-// shard counts as having peers.
+// A node without peers applies its configuration at every start. A new cluster takes the configuration of its first
+// leader. From then on only commands change the cluster's settings and users, and a node whose configuration differs
+// logs a warning. Applying the files instead would revive a revoked user whenever a member starts with an old file. The
+// only node of a shard counts as having peers.
 //
-// To compare, a node first passes a read barrier, so that it has all acknowledged changes. If the cluster has no
-// settings or users yet, the leader proposes its own, and every node passes the barrier again.
+// If a cluster starts empty with several nodes, its first leader's first entry holds the settings and users, so no
+// request runs under the defaults. Any other new cluster has settings from the start, but may lack users.
+//
+// To compare, a node first passes a read barrier, so that it has all acknowledged changes. If the cluster has no users
+// yet, the leader proposes its own, and every node passes the barrier again.
 #pragma once
 
 #include <atomic>
@@ -37,12 +40,12 @@ class ClusterConfig final : private raft::ReadWaiter {
 
   // Makes CONFIG show the cluster's settings and users, and change them through the log.
   void Bind(config::Config* config);
-  // Until the node has caught up, authenticates clients against the newest users in its log, or else those of its
-  // configuration. A node under repair uses the users that it had before. Call it before the node starts.
-  Status PresumeNewestUsers();
+  // Gives the engine the first commands of a new cluster, and chooses the users that authenticate clients until the
+  // node has caught up. Call it before the node starts.
+  Status Prepare();
   // Applies the configuration if this node has no peers. Call it after the node starts, before it serves. May block.
   void ApplyIfAlone();
-  // Advances the comparison with the cluster's configuration. Call it a few times a second. Never blocks.
+  // Continues comparing this node's configuration with the cluster's. Call it a few times a second. Never blocks.
   void Maintain();
 
  private:
@@ -55,23 +58,22 @@ class ClusterConfig final : private raft::ReadWaiter {
   }
   void ReadRefused() override { step_ = Step::kAsk; }
 
+  std::vector<std::string> FirstUsersCommand() const;
+  // Presumes the newest users in the log, or else the configured ones. A node under repair keeps its previous users.
+  Status PresumeNewestUsers();
   void ApplySettings();
   void ApplyUsers();
   void Compare();
   void ReportSettings();
-  // The caller holds a stripe.
+  // Logs how the configured users differ from the cluster's. The caller holds a stripe.
   void ReportUsers();
-  // Proposes the first settings or users of a new cluster.
-  void ProposeFirst(const char* what, const std::vector<std::string>& command);
+  void ProposeFirstUsers();
 
   request::Engine& engine_;
   acl::AclUsers& users_;
   acl::ConfiguredUsers& configured_users_;
   const keyspace::KeyspaceOptions settings_;
   std::atomic<Step> step_{Step::kAsk};
-  std::atomic<int> proposals_{0};  // Calls of ProposeFirst in flight.
-  bool settings_compared_ = false;
-  bool users_compared_ = false;
 };
 
 // Returns the internal write for a valid CONFIG SET that names only replicated settings, so that a transaction can

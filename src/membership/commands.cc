@@ -59,7 +59,7 @@ Entries EntriesOf(const std::vector<metrics::Field>& fields) {
   return entries;
 }
 
-// Replies with the samples, oldest first.
+// Replies to RAFT.STATUS HISTORY with the recent samples of the key metrics, oldest first.
 void ReplyHistory(Context& ctx) {
   const auto samples = ctx.server->history->Samples();
   ctx.reply.Array(samples.size());
@@ -100,7 +100,7 @@ void RaftStatus(Context& ctx) {
                      {"part", report.part},
                      {"write_fault", report.write_fault},
                      {"leader_address", ToText(report.leader_client)}};
-  // This tells a user who may not run SHARD STATUS that there can be other shards.
+  // The field `sharded` tells a user who may not run SHARD STATUS that there can be other shards.
   if (ctx.keyspace.slots().sharded()) entries.emplace(entries.begin() + 1, "sharded", "yes");
   const metrics::Report stats = ctx.server->statistics->Collect(metrics::kInfoRaft);
   const Entries figures = EntriesOf(stats.fields(metrics::kInfoRaft));
@@ -244,24 +244,26 @@ constexpr CommandSpec kRaftClusterSubcommands[] = {
     Help("7.0.0"),
     Spec("init", ClusterInit, -2, kWithData | kLoading, kNoKeys,
          {"[host:port...]", "7.0.0", kReplicated, "Founds a cluster of blank nodes."},
-         {.special = Special::kRecovery}),
+         {.for_recovery = true}),
     Spec("join", ClusterJoin, -3, kWithData | kLoading, kNoKeys,
          {"host:port...", "7.0.0", kReplicated, "Makes this blank node a member of a cluster."},
-         {.special = Special::kRecovery}),
+         {.for_recovery = true}),
 };
 
 constexpr CommandSpec kNodeSubcommands[] = {
     Spec("add", NodeAdd, -4, kWithData | kLoading, kNoKeys,
-         {"id host:port [client-host:port]", "7.0.0", kReplicated, "Adds a node to the cluster."}),
+         {"id host:port [client-host:port]", "7.0.0", kReplicated, "Adds a node to the cluster."},
+         {.audited = {2, 2, 1}}),
     Spec(
         "address", NodeAddress, 4, kWithData | kLoading, kNoKeys,
         {"id host:port", "7.0.0", kReplicated, "Sets the raft address of a member that has moved."},
-        {.special = Special::kRecovery}),
+        {.for_recovery = true}),
     Help("7.0.0"),
     Spec("promote", NodePromote, -3, kWithData | kLoading, kNoKeys,
-         {"id [FORCE]", "7.0.0", kReplicated, "Lets a learner vote."}),
+         {"id [FORCE]", "7.0.0", kReplicated, "Lets a learner vote."}, {.audited = {2, 2, 1}}),
     Spec("remove", NodeRemove, -3, kWithData | kLoading, kNoKeys,
-         {"id [FORCE]", "7.0.0", kReplicated, "Removes a node from the cluster permanently."}),
+         {"id [FORCE]", "7.0.0", kReplicated, "Removes a node from the cluster permanently."},
+         {.audited = {2, 2, 1}}),
     Spec("replace", NodeReplace, -3, kWithData | kLoading, kNoKeys,
          {"id [host:port]", "7.0.0", kReplicated, "Gives the place of a member to another disk."}),
 };
@@ -270,7 +272,7 @@ constexpr CommandSpec kRaftCommands[] = {
     Spec("raft.call", IdentityCall, 2, kWithData | kLoading, kNoKeys,
          {"request", "7.0.0", kReplicated,
           "Serves kiwi-ctl create and recover on a node without a raft port."},
-         {.special = Special::kRecovery}),
+         {.for_recovery = true}),
     Container("raft.cluster", kRaftClusterSubcommands, "7.0.0", "Founds or joins a cluster."),
     Container("raft.node", kNodeSubcommands, "7.0.0", "Changes the members of the cluster."),
     Spec("raft.status", RaftStatus, -1, kAtOnce, kNoKeys,
@@ -284,13 +286,14 @@ constexpr CommandSpec kRaftCommands[] = {
          {.tips = "nondeterministic_output"}),
     Spec("raft.transfer_leader", TransferLeader, -1, kWithData | kLoading, kNoKeys,
          {"[id]", "7.0.0", kReplicated,
-          "Hands the leadership to another voter; answers once that has happened."}),
+          "Hands the leadership to another voter; answers once that has happened."},
+         {.audited = {1, 1, 1}}),
     Spec("raft.unban", Unban, 2, kWithData, kNoKeys,
          {"index:record", "7.0.0", kReplicated, "Allows the call of a voided record again."}),
     Spec("raft.void", VoidRecord, 2, kWithData | kLoading, kNoKeys,
          {"index:record", "7.0.0", kReplicated,
           "Skips the record at which this leader is stuck, although a node may have finished it."},
-         {.special = Special::kRecovery}),
+         {.for_recovery = true}),
 };
 
 // --- ROLE, FAILOVER and REPLICAOF ---

@@ -67,7 +67,7 @@ void DivergenceWatch::Tick() {
   std::vector<std::string> command;
   {
     MutexLock lock(mu_);
-    // Get the store before the checksum, so that an old checksum cannot mark a newer snapshot as diverged.
+    // Get the store before the checksum. Otherwise a snapshot installed in between could be marked as diverged.
     const std::shared_ptr<datadir::StateStore> store = own_.engine->snapshots().store();
     const History history = own_.engine->keyspace().checksum().history();
     const Verdict verdict = Decide(*store, history, voters, now_ms);
@@ -89,7 +89,7 @@ void DivergenceWatch::Tick() {
   node.Kick(request::ThreadMayBlock());
 }
 
-// Returns the verdict, and marks the store if it has diverged. A sole voter compares only with its own log.
+// Returns the verdict, and marks `store` if it has diverged. A sole voter compares with the checksums in its log.
 DivergenceWatch::Verdict DivergenceWatch::Decide(datadir::StateStore& store, const History& history,
                                                  const std::vector<raft::NodeId>& voters,
                                                  int64_t now_ms) {
@@ -144,8 +144,9 @@ void DivergenceWatch::Enter(const Verdict& verdict, bool alone) {
   }
 }
 
-// A node that is diverged, or cannot serve its shard, must not lead. But it may have the longest log, and then no
-// other can win. So it campaigns as a last resort, and hands over once its log is replicated.
+// Tells Raft whether this node may campaign. A node that has diverged, or cannot serve its shard, should not lead. But
+// if it has the longest log, no other node can win. So it campaigns after a long time without a leader, and hands over
+// once its log is replicated.
 void DivergenceWatch::UpdateTrust(int64_t now_ms) {
   using raft::StateTrust;
   raft::Node& node = own_.node();
@@ -167,7 +168,7 @@ void DivergenceWatch::HandOver(const std::vector<raft::NodeId>& voters, int64_t 
                 [&](raft::NodeId id) KIWI_REQUIRES(mu_) { return !judge_.IsWitness(id, now_ms); });
   if (targets.empty()) return;
   next_handover_ms_ = now_ms + kHandoverIntervalMs;
-  // After a failure, the next attempt takes another target.
+  // Rotate through the targets, so that a failed transfer is retried with another voter.
   (void)own_.node().handover().Transfer(targets[handovers_++ % targets.size()]);
 }
 
@@ -281,11 +282,11 @@ void DivergenceRepair(Context& ctx) {
 constexpr CommandSpec kDivergenceSubcommands[] = {
     Spec("accept", DivergenceAccept, 2, kWithData | kLoading, kNoKeys,
          {"", "7.0.0", kReplicated, "Keeps this node's data, and restarts the checksum."},
-         {.special = Special::kRecovery}),
+         {.for_recovery = true}),
     Help("7.0.0"),
     Spec("repair", DivergenceRepair, 2, kWithData | kLoading, kNoKeys,
          {"", "7.0.0", kReplicated, "Replaces this node's data with those of the leader."},
-         {.special = Special::kRecovery}),
+         {.for_recovery = true}),
 };
 
 constexpr CommandSpec kDivergenceCommands[] = {

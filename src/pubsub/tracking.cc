@@ -15,7 +15,7 @@ namespace {
 
 constexpr std::string_view kChannel = "__redis__:invalidate";
 
-// `all` means that any key may have changed.
+// Writes the keys of an invalidation. With `all`, writes null, which means that any key may have changed.
 void WriteKeys(ReplyWriter& writer, std::span<const std::string_view> keys, bool all) {
   if (all) return writer.Null();
   writer.Array(keys.size());
@@ -237,7 +237,8 @@ void Tracking::Send(const TrackedClient& client, std::span<const std::string_vie
 bool ClientTracking::Decide(const commands::Command& command) {
   const TrackingOptions& options = client_->options;
   const bool given = caching_given_;
-  const bool is_client = command.parent != nullptr && command.parent->spec->name == "client";
+  const bool is_client =
+      command.parent != nullptr && command.parent->Is(commands::Special::kClient);
   if (!is_client) caching_given_ = false;
   if (options.broadcast) return false;
   return options.opt_in ? given : !(options.opt_out && given);
@@ -246,10 +247,8 @@ bool ClientTracking::Decide(const commands::Command& command) {
 void ClientTracking::NoteRead(const commands::Command& command, commands::Args args) {
   std::vector<int> positions;
   if (!commands::CommandTable::KeyPositions(command, args, &positions)) return;
-  for (const int position : positions) {
-    if (position == commands::kUnnamedKeys) continue;
+  for (const int position : positions)
     tracking_->NoteRead(record_->id, args[static_cast<size_t>(position)]);
-  }
 }
 
 void ClientTracking::Enable(TrackingOptions options) {

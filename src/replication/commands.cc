@@ -28,8 +28,9 @@ void Fail(Context& ctx, std::string_view why) {
   ctx.session->CloseAfterReply();
 }
 
-// Refuses a replica that cannot load expiring hash fields, because it would delete its data before it found that out.
-// After NOMASTERLINK, a replica logs the text and tries again. After any other error it would fall back to SYNC.
+// Refuses a replica that cannot load expiring hash fields, because it would delete its own data before the load fails.
+// The error is NOMASTERLINK, after which a replica logs the text and retries; any other would make it fall back to
+// SYNC.
 void RefuseOlderReplica(Context& ctx) {
   ctx.reply.Error(
       "NOMASTERLINK A hash field has a time to live, so only Valkey 9 or later can replicate");
@@ -45,7 +46,7 @@ bool HasExpiringFields(Context& ctx) {
   return found;
 }
 
-// Defers the reading of each piece until the client is ready for it.
+// Queues the RDB file as a series of deferred replies, so that each piece is read only when the client is ready for it.
 void SendFile(Context& ctx, const DataFile& file) {
   constexpr uint64_t kPieceBytes = 1 << 20;
   for (uint64_t at = 0; at < file.bytes; at += kPieceBytes) {
@@ -63,13 +64,13 @@ void SendFile(Context& ctx, const DataFile& file) {
 }
 
 void Synchronize(Context& ctx, bool partial_form) {
-  // Redis replicas know this error, and try again.
+  // If this node cannot catch up with the cluster, send the error on which Redis replicas retry.
   if (!ctx.server->keyspace->CatchUp().ok()) {
     return ctx.reply.Error("NOMASTERLINK Can't SYNC while not connected with my master");
   }
   ReplicaClient& replica = ctx.session->replica();
   ReplicaOptions& options = replica.options();
-  // Tools that use SYNC or want only the file get everything, as they do from Valkey.
+  // Clients that use SYNC or want only the file are tools, and get expiring hash fields too, as they do from Valkey.
   if (!partial_form || options.only_data) options.takes_field_expiry = true;
   // Check before making the file: a refused replica retries every second, and each file costs a checkpoint.
   if (!options.takes_field_expiry && HasExpiringFields(ctx)) return RefuseOlderReplica(ctx);
@@ -93,7 +94,7 @@ void Synchronize(Context& ctx, bool partial_form) {
   SendFile(ctx, *file);
 }
 
-// As in Redis, a client that is already a replica gets no reply, which would corrupt its stream.
+// As in Redis, SYNC from a client that is already a replica is ignored, because a reply would corrupt its stream.
 void Sync(Context& ctx) {
   if (!ctx.session->replica().follows()) Synchronize(ctx, /*partial_form=*/false);
 }
@@ -112,7 +113,7 @@ void Psync(Context& ctx) {
       replica.options().names_stream ? "+CONTINUE " + position.id + "\r\n" : "+CONTINUE\r\n";
 }
 
-// Returns false after writing an error.
+// Parses the value of REPLCONF rdb-filter-only into `options`. Returns false after writing an error.
 bool FilterArg(Context& ctx, std::string_view value, ReplicaOptions* options) {
   options->keys = value.empty();
   options->functions = value.empty() || EqualsIgnoreCase(value, "functions");
@@ -168,7 +169,8 @@ constexpr CommandSpec kSyncCommands[] = {
     Spec("replconf", ReplConf, -1,
          kAdmin | kNoScript | kLoading | kStale | kAllowBusy | kWhileSubscribed, kNoKeys,
          {"[option value]...", "3.0.0", "O(1)",
-          "Tells what a replica can do, and what it has received."}),
+          "Tells what a replica can do, and what it has received."},
+         {.special = Special::kReplconf}),
     Spec("sync", Sync, 1, kReplicates, kNoKeys,
          {"", "1.0.0", "O(N) where N is the size of the data",
           "Sends all data to a replica, and then each change."},

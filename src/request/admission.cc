@@ -83,8 +83,7 @@ Placement Redirect::Check(const SessionState& session, const Command& command, A
     if (!on_node.error.empty()) return on_node;
     placement.on_replica = on_node.on_replica;
   }
-  // A queued command does not wait now. Its EXEC waits instead, and reports any error of cluster
-  // mode.
+  // A command that MULTI only queues passes for now. Its EXEC does any waiting, and reports any ClusterModeError.
   if (session.multi.Queues(command)) return {};
   if (const std::string_view error = ClusterModeError(command, args); !error.empty())
     return {.error = std::string(error)};
@@ -140,7 +139,7 @@ namespace {
 
 // Returns true if the command may reveal data or do harm, and is not needed for recovery.
 bool IsSensitive(const Command& command) {
-  if (command.Is(Special::kRecovery) || command.Is(Special::kFault)) return false;
+  if (command.spec->for_recovery || command.Is(Special::kFault)) return false;
   const commands::Group group = command.spec->group;
   return IsOnKeyspace(command) || command.Is(commands::kAdmin | commands::kReadsKeyspace) ||
          group == commands::Group::kPubsub || group == commands::Group::kScripting ||
@@ -153,8 +152,8 @@ bool MayCarryPassword(const Command& command, Args args) {
          (command.Is(Special::kHello) && args.size() >= kHelloAuthArgs);
 }
 
-// Returns true if the session's commands need no proof that its user is current. This spares the
-// round trip where ACLs are not used, and for the acknowledgements of replicas.
+// Returns true if the session's commands may run without asking the leader whether its ACL user has changed. This saves
+// a round trip on servers that use no ACLs, and for the acknowledgements of replicas.
 bool IsTrusted(const SessionState& session) {
   if (session.login.provisional()) return false;
   const acl::AclUser& user = session.user();
@@ -191,7 +190,7 @@ Step Authorizer::LogInByCertificate(Batch& batch) {
     batch.pass.login_wait = LoginWait::kWaiting;
     return Step::kAwaitRead;
   }
-  ConfirmLogin(batch);  // Also tells `users_` if this node has just caught up.
+  ConfirmLogin(batch);  // Called for its side effect, AclUsers::NoteCaughtUp.
   SessionState& session = batch.session();
   for (const std::string& name : session.record->endpoint.certificate_users) {
     acl::AclUserRef user = users_->Find(name);
@@ -209,8 +208,7 @@ Step Authorizer::LogInByCertificate(Batch& batch) {
 std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request) {
   const Command& command = *request.command;
   const bool sensitive = IsSensitive(command);
-  const bool needs_proof =
-      (sensitive || command.Is(Special::kRecovery)) && !IsTrusted(batch.session());
+  const bool needs_proof = (sensitive || command.spec->for_recovery) && !IsTrusted(batch.session());
   if (!needs_proof && !MayCarryPassword(command, batch.ArgsOf(request))) return std::nullopt;
 
   if (sensitive && !CaughtUp()) {
@@ -222,7 +220,7 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
         batch, request, node_->leader() == raft::kNoNode ? kNoLeaderError : kBehindError);
   }
   if (IsOnKeyspace(command) || command.Is(commands::kScript)) return std::nullopt;
-  // A PUBLISH that follows pending writes runs at their log position, so their guard also checks its user.
+  // A PUBLISH after pending writes runs at their log position, so the raft::Guard of those writes checks its user too.
   if (command.Is(Special::kPublish) && batch.has_pending_writes()) return std::nullopt;
   if (MayAwaitLeader(batch)) {
     if (batch.has_pending_writes()) return Step::kEndPass;
@@ -230,7 +228,7 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
     return Step::kAwaitRead;
   }
   if (!sensitive || !batch.session().login.provisional()) return std::nullopt;
-  // The flag lets a change of the user close the connection until the login is confirmed.
+  // While this flag is set, a change of the ACL user can close the connection. Confirming the login clears it.
   batch.session().record->SetFlag(connection::ClientRecord::kUnconfirmedAccess, true);
   // A change of users that came just before the flag was set has not closed this connection. In that case, end the
   // pass, so that the next one checks the login again.
@@ -257,7 +255,7 @@ std::string Authorizer::CheckPermissions(SessionState& session, const Command& c
                                          int db, bool in_multi) {
   const acl::AclPermissions& permissions = session.user().permissions;
   if (const acl::Denied denied = permissions.Check(command, args, db)) {
-    // After an elided WATCH (batch.h), the next pass refuses the command again and logs the denial then.
+    // After an elided WATCH (batch.h), the request runs again in the next pass. Log the denial only then, not twice.
     if (!session.multi.elided_watch)
       recorder_->LogDenied(session, command, {command, args, db}, denied, in_multi);
     return "NOPERM " + DeniedText(denied, session.user().name);
@@ -294,7 +292,8 @@ void Authorizer::RecheckQueued(const SessionState& session, QueuedCommands& queu
 
 namespace {
 
-// Returns true if the request will use the keyspace. An EXEC that cannot run does not, so it gets its own error.
+// Returns true if the request will use the keyspace. An EXEC that cannot run counts as not using it, so that it gets
+// its usual error, such as EXECABORT.
 bool UsesKeyspace(const SessionState& session, const Request& request) {
   return request.is_exec() ? session.multi.can_exec() : IsOnKeyspace(*request.command);
 }
@@ -342,7 +341,7 @@ void Admission::AdmitPass(Batch& batch) {
   Submission& submission = batch.submission;
   if (!batch.requests.on_keyspace() || submission.refused) return;
   if (std::exchange(submission.judged, false)) {
-    // A loop's iteration is short compared with any deadline, so its start is precise enough.
+    // Save a clock read on a net loop: the start of its iteration is precise enough for a queue deadline.
     const net::Loop* const loop = CurrentLoop();
     const int64_t now_ns = loop != nullptr ? loop->woke_ns() : SystemClock().MonotonicNs();
     if (now_ns - submission.since_ns > breaker_->queue_deadline_ns(batch.priority())) {
@@ -393,7 +392,8 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   if (IsKnownToWrite(session, request)) {
     if (const std::optional<Step> step = AdmitWrite(batch, request)) return step;
   }
-  // The breaker does not refuse a woken client, because its verdict dates from before the wait and may be hours old.
+  // The circuit breaker does not refuse a client that was blocked, because `refused` was set before
+  // the client's wait and may be hours old.
   if (batch.submission.refused && !batch.next_has_blocked() && UsesKeyspace(session, request)) {
     breaker_->CountRefused(batch.priority());
     return reject(Breaker::RefusalText(batch.priority()));
@@ -401,8 +401,8 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   return std::nullopt;
 }
 
-// Applies the redirects of cluster mode. During an election or just after a restart, the request waits instead of
-// failing with CLUSTERDOWN, as a read outside cluster mode does.
+// Applies the redirects of cluster mode. During an election or just after a restart, the request waits for a leader
+// instead of failing with CLUSTERDOWN. Reads outside cluster mode wait in the same way.
 std::optional<Step> Admission::Place(Batch& batch, Request& request) {
   const Command& command = *request.command;
   Placement placement = redirect_->Check(batch.session(), command, batch.ArgsOf(request));
@@ -437,8 +437,8 @@ Step Admission::AwaitSlots(Batch& batch, Request& request) {
   if (batch.next_has_blocked()) return Step::kEndPass;
   if (pass.gave_up_on_slots())
     return recorder_->RejectVerbatim(batch, request, commands::kSlotMovingError);
-  // The wait gets a pass of its own, which the circuit breaker does not judge. Earlier replies are
-  // sent first.
+  // End the current pass before waiting for the slot. That sends the earlier replies, and keeps the wait from counting
+  // as a timeout for the circuit breaker, which ignores passes that begin with `met_handover` set.
   const bool judged = !std::exchange(pass.met_handover, true);
   if (judged || pass.next != pass.begin || !batch.outcome.replies.empty()) return Step::kEndPass;
   return Step::kAwaitSlots;
@@ -494,7 +494,7 @@ std::string Admission::CheckSession(Batch& batch, const Command& command, Args a
 }
 
 std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
-  // A read that follows a write runs at that write's log position, or later.
+  // A read after a pending write runs at or after that write's log position, so it needs no proof of freshness.
   if (batch.has_pending_writes()) return std::nullopt;
   if (IsFreshEnough(batch)) {
     // The node may have applied a change of users since Admit. The next pass then admits the request again.
@@ -513,8 +513,9 @@ std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
   return recorder_->RejectVerbatim(batch, request, error);
 }
 
-// All requests of a batch arrived before it began, so one proof of freshness serves them all. A
-// weak grant is checked again, because the connection may change its consistency within the batch.
+// Returns true if this node's data are fresh enough for the batch's reads. All its requests arrived before it began, so
+// one proof by lease or quorum serves them all. ReadGrant::kWeak is not reused, because CLIENT CONSISTENCY may change
+// the connection's demands within the batch.
 bool Admission::IsFreshEnough(Batch& batch) const {
   if (batch.pass.read_grant >= ReadGrant::kQuorum) return true;
   if (node_->ReadAllowed()) {

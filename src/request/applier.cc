@@ -144,8 +144,7 @@ void Applier::WritePlantedKey() {
   planting_ = false;
 }
 
-// The clock never goes back: an entry with an earlier time stamp than its predecessor uses the
-// later one.
+// Advances the replicated clock to `time`. The clock never goes back, even if an entry is older than its predecessor.
 void Applier::AdvanceClock(const raft::EntryTime& time) {
   clock_ = {.now_ms = std::max(clock_.now_ms, time.now_ms), .unix_offset_ms = time.unix_offset_ms};
 }
@@ -212,7 +211,8 @@ Status Applier::Replay(ApplyPosition& position, std::string_view all) {
     }
     if (reader_.kind() == raft::RecordKind::kOrigin) {
       const raft::Origin& origin = reader_.origin();
-      // TakeForwarded returns a proposal only once, so leave it to a thread that may block and need not stop halfway.
+      // These records are a write that this node has forwarded to the leader. TakeForwarded returns its proposal only
+      // once, so applying it must not stop halfway: leave it to a thread that may block.
       if (origin.node == node_id_ && may_block_ == MayBlock::kNo) return WouldWait();
       raft::Proposal* const ours =
           origin.node == node_id_ ? forwarded_->TakeForwarded(origin.incarnation, origin.sequence)
@@ -385,7 +385,7 @@ void Applier::RunTransaction(const raft::TransactionRecord& record,
   }
 }
 
-// The result is the same on all nodes even if their builds differ, because it depends on the entry's feature level.
+// Validates against the entry's feature level, so that nodes with different builds skip the same commands.
 const Command* Applier::FindWrite(const raft::CommandRecord& record) const {
   const Command* const command = CommandTable::Get().Find(record.args);
   const std::string why = ValidateWrite(command, record.args, progress_.position.feature_level);
@@ -395,8 +395,8 @@ const Command* Applier::FindWrite(const raft::CommandRecord& record) const {
 }
 
 bool Applier::ReserveMemory(uint64_t bytes) {
-  // The forwarding node has already evicted keys for the write, but this node may not have applied
-  // the evictions yet.
+  // With eviction on, reserve without a limit: the follower that forwarded the write has already evicted keys for it,
+  // but this node may not have applied those evictions yet.
   const uint64_t limit = path_->memory.evictor().enabled() ? 0 : path_->memory.limit_bytes();
   return path_->memory.budget().Take(limit, bytes);
 }
@@ -408,7 +408,7 @@ Status Applier::CheckForwarded(const raft::RecordReader& record, uint64_t featur
     const Command* const command = CommandTable::Get().Find(c.args);
     std::string why = ValidateWrite(command, c.args, feature_level);
     if (why.empty() && command->Is(excluded) && !command->Is(commands::kScript) &&
-        !command->Is(commands::Special::kPublish) && command->full_name != commands::kConfigCommand)
+        !command->Is(commands::Special::kPublish) && !command->Is(commands::Special::kSettings))
       why = "ERR Command not allowed inside a transaction";
     if (why.empty() && !commands::HasDatabase(*keyspace_, c.db)) why = commands::kDbOutOfRange;
     return why.empty() ? Status() : Status(StatusCode::kInvalidArgument, std::move(why));
@@ -449,7 +449,8 @@ bool Applier::RunWrite(ApplyPosition& position, const Command& command, Args arg
   if (refusal.empty()) [[likely]] {
     run(args);
   } else if (args[0] == commands::kLoggedOnce) {
-    run(commands::RefusedOnceArgs(args, refusal));  // An earlier attempt may have left a receipt.
+    // A retry can still be answered from its receipt.
+    run(commands::RefusedOnceArgs(args, refusal));
   } else {
     reply.Error(refusal);
   }
@@ -478,7 +479,7 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
   for (; pass.applied < pass.next; ++pass.applied) {
     if (pass.applied == prefetched) prefetched = PrefetchRequests(batch, pass.applied);
     if (!ApplyRequest(position, batch, batch.requests[pass.applied])) return false;
-    // A command that blocks again has no reply yet, so its batch need not wait for the clients that it woke.
+    // A blocking command that found nothing has no reply yet, so there is none to hold back for woken clients.
     EndRecord(pass.found_nothing ? nullptr : &batch);
   }
   if (!RemoveKeys(position, batch)) return false;
@@ -508,7 +509,7 @@ size_t Applier::PrefetchRequests(const Batch& batch, size_t first) {
   for (; i < batch.pass.next && !prefetch.full(); ++i) {
     const Request& request = batch.requests[i];
     if (request.state != RequestState::kWrite && request.state != RequestState::kRead) continue;
-    if (batch.IsUploaded(i)) continue;  // Its element may take long to hash.
+    if (batch.IsUploaded(i)) continue;  // A huge argument would take long to hash.
     const Args args = batch.ArgsOf(request);
     size_t key = static_cast<size_t>(request.command->spec->keys.first);
     if (request.command->Is(commands::kScript) && args.size() > 3 && args[2] != "0") key = 3;
@@ -609,7 +610,8 @@ bool Applier::ApplyExec(ApplyPosition& position, Batch& batch, const Request& re
   return true;
 }
 
-// Applies the removals at the end of a pass, which the next request waits for (Batch::RemoveFirst).
+// Applies the records at the end of a pass that remove expired keys (Batch::RemoveFirst). Returns false if the thread
+// would have to block and must not.
 bool Applier::RemoveKeys(ApplyPosition& position, Batch& batch) {
   Pass& pass = batch.pass;
   std::array<std::string_view, 2> storage;

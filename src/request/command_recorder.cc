@@ -28,14 +28,15 @@ void CallAuditor::Add(const SessionState& session, std::optional<AuditCall> desc
 void CallAuditor::OnFinished(const SessionState& session, const Call& call, std::string_view error,
                              uint64_t log_index, std::vector<AuditCall> nested) const {
   // Do not audit REPLCONF from replicas, which acknowledge the stream every second.
-  if (session.follows() && call.command.full_name == "replconf") return;
+  if (session.follows() && call.command.Is(commands::Special::kReplconf)) return;
   for (AuditCall& inner : nested) {
     const bool ran = inner.result == AuditResult::kOk || inner.result == AuditResult::kError;
     if (ran && inner.command->Is(commands::kWrite)) inner.log_index = log_index;
     log_->AddCall(session.login.Audited(), inner);
   }
   AuditResult result = error.empty() ? AuditResult::kOk : AuditResult::kError;
-  // Check that the scope is this session's: a thread that waits for an internal write also applies others' writes.
+  // Take the log index from the session's internal writes, if any. The current ClientWriteScope may be another
+  // session's, because a thread that waits for an internal write also applies the writes of other clients.
   if (const auto* const own = ClientWriteScope::Current(); own != nullptr && own->IsFor(session)) {
     log_index = std::max(log_index, own->log_index());
     if (own->outcome_unknown()) result = AuditResult::kUnknown;
@@ -56,8 +57,8 @@ void CallAuditor::OnNested(const commands::ScriptCommand& command,
   if (!call) return;
   call->db = command.db;
   call->context = "script";
-  // Further calls are counted per command and result, so that a script cannot hide one call among
-  // many others.
+  // Beyond kSingleCallsMax, merge calls with the same command and result. Dropping them instead would let a script hide
+  // one call behind many others.
   if (nested->size() >= kSingleCallsMax) {
     const auto same =
         std::find_if(nested->begin() + kSingleCallsMax, nested->end(), [&](const AuditCall& other) {
@@ -75,7 +76,7 @@ void CallAuditor::OnNested(const commands::ScriptCommand& command,
 
 void CallAuditor::OnRefused(const SessionState& session, const Call& call,
                             std::string_view error) const {
-  if (error.starts_with("NOPERM ")) return;
+  if (protocol::ErrorCode(error) == "NOPERM") return;
   Add(session, log_->Describe(call.command, call.args, AuditResult::kRefused, error), call.db,
       session.multi.executing);
 }
@@ -111,8 +112,8 @@ void CallAuditor::OnFailed(const Batch& batch, const Request& request, std::stri
 
 namespace {
 
-// Scripts also run without a client, on followers and during a replay. Their commands count in the
-// statistics of the newest recorder.
+// The statistics of the most recently created CommandRecorder. They count the commands of scripts, which also run
+// without a client: on followers and during a replay.
 std::atomic<Stats*> g_script_stats{nullptr};
 thread_local CommandRecorder::Scope* t_script_scope = nullptr;
 
@@ -136,8 +137,8 @@ int64_t RequestBytes(commands::Args args) {
   return static_cast<int64_t>(bytes);
 }
 
-// Returns true if an upload has freed the call's arguments, which it does if no monitor was
-// attached when it began.
+// Returns true if the call's large arguments can no longer be shown to MONITOR. An Upload frees them, unless a monitor
+// was attached when it began.
 bool HasLostInput(const Batch& batch, const Call& call) {
   return batch.large_args != nullptr && !batch.large_args->keeps_input &&
          batch.ArgsOf(batch.requests[batch.large_request]).data() == call.args.data();
@@ -187,15 +188,15 @@ CommandRecorder::~CommandRecorder() {
 Step CommandRecorder::Reject(Batch& batch, Request& request, std::string_view error) {
   if (!request.is_exec() || batch.session().multi.elided_watch)
     return RejectVerbatim(batch, request, error);
-  Show(batch, Call::Of(batch, request));  // A monitor has seen the MULTI.
+  Show(batch, Call::Of(batch, request));  // MONITOR has shown the MULTI, so show the EXEC too.
   AuditRejected(batch, request, error);
-  if (error.starts_with("ERR ")) error.remove_prefix(4);
+  error = protocol::WithoutErrPrefix(error);
   return AnswerRejected(batch, request,
                         "EXECABORT Transaction discarded because of: " + std::string(error));
 }
 
 Step CommandRecorder::RejectVerbatim(Batch& batch, Request& request, std::string_view error) {
-  // The requests since an elided WATCH may run again, and a refusal must be reported only once.
+  // After an elided WATCH (batch.h), end the pass instead. The request runs again, and is rejected only once, there.
   if (batch.session().multi.elided_watch) return Step::kEndPass;
   AuditRejected(batch, request, error);
   return AnswerRejected(batch, request, error);
@@ -209,7 +210,8 @@ void CommandRecorder::AuditRejected(const Batch& batch, const Request& request,
 }
 
 Step CommandRecorder::AnswerRejected(Batch& batch, Request& request, std::string_view error) {
-  // Only a request that has not run yet aborts the open transaction. Others were sent before that MULTI.
+  // A rejection aborts the open transaction only if the request is running for the first time. A request that is
+  // rejected while its pass is proposed again was sent before that MULTI.
   if (request.state == RequestState::kWaiting) {
     MultiState& multi = batch.session().multi;
     if (request.is_exec()) multi.End();
@@ -310,7 +312,7 @@ void CommandRecorder::Scope::AddNested(const commands::ScriptCommand& nested) {
     script_->denials.push_back(nested.denied);
   if (recorder_->auditor_.enabled()) recorder_->auditor_.OnNested(nested, &script_->audited);
   if (nested.refused) return;
-  // Only the script itself has a request and a reply on the network.
+  // A command inside a script has no request or reply on the network, so only its duration counts.
   const CallSize size{.elapsed_ns = nested.elapsed_ns};
   if (recorder_->ReachesThreshold(size) && script_->slow_calls.size() < kEntriesMax) {
     script_->slow_calls.push_back({.command = &nested.command,
@@ -356,7 +358,7 @@ void CommandRecorder::Scope::CountForSlot(const CallSize& size) const {
   int slot = commands::kNoSlot;
   if (queue_ != nullptr) traffic.bytes_in += QueuedBytes(*queue_, &slot);
   if (!MergeSlots(call_.command, call_.args, &slot) || slot == commands::kNoSlot) return;
-  // Each subscriber gets an "smessage", which is as long as the SPUBLISH.
+  // Count the "smessage" that each subscriber gets, which is as long as the SPUBLISH request.
   if (call_.command.Is(commands::Special::kPublish)) {
     traffic.bytes_out += static_cast<uint64_t>(size.request_bytes) *
                          CountInReply(std::string_view(replies_).substr(begin_));

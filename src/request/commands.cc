@@ -109,7 +109,7 @@ bool FilterParser::Parse(ClientFilter* filter) {
   return true;
 }
 
-// Leaves *at at the last id.
+// Parses one or more client ids from args[*at] on, and leaves *at at the last one.
 bool FilterParser::ParseIds(size_t* at, std::vector<uint64_t>* ids) {
   int64_t id = 0;
   if (!ParseInt64(ctx_.args[*at], &id)) return Fail(kSyntaxError);
@@ -607,7 +607,7 @@ constexpr CommandSpec kClientSubcommands[] = {
     Spec("priority", Priority, -2, kOwn | kCheap, kNoKeys,
          {"[HIGH | NORMAL | LOW]", "7.0.0", "O(1)",
           "Shows or sets the priority of what follows on the connection."},
-         {.special = Special::kEndsBatch}),
+         {.ends_batch = true}),
     Spec("reply", Reply, 3, kOwnSetting | kNoMulti, kNoKeys,
          {"(ON | OFF | SKIP)", "3.2.0", "O(1)",
           "Chooses whether the connection's commands are answered."}),
@@ -620,7 +620,7 @@ constexpr CommandSpec kClientSubcommands[] = {
     Spec("trace", Trace, -2, kOwn | kCheap, kNoKeys,
          {"[ON | OFF | trace-id]", "7.0.0", "O(1)",
           "Shows or sets the id that marks log lines about the connection's next requests."},
-         {.special = Special::kEndsBatch}),
+         {.special = Special::kTrace, .ends_batch = true}),
     Spec("tracking", ClientTracking, -3, kOwn, kNoKeys,
          {"(ON | OFF) [REDIRECT client-id] [PREFIX prefix]... [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
           "6.0.0", "O(1)",
@@ -636,18 +636,18 @@ constexpr CommandSpec kClientSubcommands[] = {
 
 constexpr CommandSpec kClientCommands[] = {
     Container("client", kClientSubcommands, "2.4.0",
-              "Shows and changes what the server knows of connections."),
+              "Shows and changes what the server knows of connections.", Special::kClient),
 };
 
 // --- WAIT and WAITAOF ---
 
-// Replies with the number of other nodes whose logs have the connection's last write. With the leader they are a
-// majority, because the write was acknowledged. The batch runner does the waiting before it calls this handler.
+// Replies with the number of other nodes whose logs have the connection's last write. The handler does not wait:
+// BlockingController::AwaitReplicas has done that already.
 void Wait(Context& ctx) {
   int64_t replicas = 0;
   int64_t timeout_ms = 0;
   if (!IntArg(ctx, ctx.args[1], &replicas) || !TimeoutMsArg(ctx, ctx.args[2], &timeout_ms)) return;
-  // A script must get the same answer on all nodes, so it counts none.
+  // A script must get the same answer on all nodes, so WAIT in a script always returns 0.
   if (ctx.script != nullptr) return ctx.reply.Integer(0);
   ctx.reply.Integer(static_cast<int64_t>(
       ctx.server->path->node.replicas().Acknowledged().With(ctx.session->last_write())));
@@ -684,13 +684,15 @@ constexpr CommandSpec kWaitCommands[] = {
          {"numreplicas timeout-ms", "3.0.0", "O(1)",
           "Waits until other nodes have the connection's writes; answers how many have."},
          {.categories = kCatConnection,
-          .tips = "request_policy:all_shards response_policy:agg_min"}),
+          .tips = "request_policy:all_shards response_policy:agg_min",
+          .determinism = Determinism::kAlways}),
     Spec("waitaof", WaitAof, 4, kAwaitsReplicas, kNoKeys,
          {"numlocal numreplicas timeout-ms", "7.2.0", "O(1)",
           "Waits until the connection's writes are on the disks of this node and others; answers "
           "of how many."},
          {.categories = kCatConnection,
-          .tips = "request_policy:all_shards response_policy:agg_min"}),
+          .tips = "request_policy:all_shards response_policy:agg_min",
+          .determinism = Determinism::kAlways}),
 };
 
 // --- transactions ---

@@ -44,8 +44,8 @@ constexpr uint64_t kSegmentsPerReserve = 4;
 // A checkpoint is written and read in order, so its database needs little memory.
 constexpr size_t kStateBufferBytes = 16 << 20;
 constexpr size_t kStateCacheBytes = 4 << 20;
-// A record counts as hung once its CPU time exceeds the sum of these terms. The slowest unit of
-// work takes 25 ns, and a command may read all data without being charged for it.
+// A record counts as hung once its CPU time exceeds a fixed minimum, plus a time per unit of apply_work_limit (the
+// slowest unit takes 25 ns), plus a time per byte of the keyspace, since a command may read all data uncharged.
 constexpr double kHangNsMin = 5e9;
 constexpr double kHangNsPerWork = 60;
 constexpr double kHangNsPerByte = 50;
@@ -59,21 +59,21 @@ uint64_t ReserveBytesOf(const EngineOptions& options) {
                                options.log_buffer_bytes);
 }
 
-// Encodes the ticket's commands as a log entry. It has no timestamp, because earlier entries that are not applied yet
-// may still change the replicated clock's offset.
-raft::Payload EncodeFirstEntry(const identity::Ticket& ticket) {
-  if (ticket.commands.empty()) return nullptr;
+// Encodes commands as the first log entry of a generation or a term. The entry has no timestamp, because earlier
+// entries that are not applied yet may still change the replicated clock's offset.
+raft::Payload EncodeFirstEntry(const std::vector<std::vector<std::string>>& commands) {
+  if (commands.empty()) return nullptr;
   auto data = std::make_shared<std::string>();
   raft::AppendEnvelope({.time = {}}, data.get());
-  for (const std::vector<std::string>& command : ticket.commands) {
+  for (const std::vector<std::string>& command : commands) {
     raft::AppendCommand(/*db=*/0, std::vector<std::string_view>(command.begin(), command.end()),
                         data.get());
   }
   return data;
 }
 
-// Returns true if the ticket continues the existing log. That is impossible with the log engine `memory`, whose log
-// does not survive the restart; such a node stages its data in a file instead.
+// Returns true if this node keeps its existing log when it carries out its identity::Ticket. With the log engine
+// `memory`, the log does not survive the restart, so such a node passes its data on in the staged file instead.
 bool KeepsLog(const datadir::Identity& identity, bool persistent) {
   return persistent && identity.keeps_log();
 }
@@ -179,14 +179,16 @@ Result<std::unique_ptr<Engine>> Engine::Open(EngineOptions options, Clock* clock
 Status Engine::ChooseIdentity(const EngineOptions& options) {
   const datadir::DataPlace place = PlaceOf(options);
   const Result<datadir::Identity> stored = datadir::ReadIdentity(dir_, keys_);
-  // If only the encryption key is missing, keep the ticket for a start that has the key.
+  // kConfig means that the encryption key is missing. Fail without touching the file, which a start
+  // with the key can read.
   if (stored.status().code() == StatusCode::kConfig) return stored.status();
   if (stored.ok()) identity_ = *stored;
   if (identity_.pending && !KeepsLog(identity_, persistent_))
     return datadir::ClearForTicket(place, identity_);
   if (!datadir::IsBlank(place)) {
     if (identity_.ticket) return {};
-    // The ticket is missing. A wrong option is a likelier cause than damage, so let ClaimData report that first.
+    // The directory has data but no valid identity. A wrong option is likelier than damage, so let
+    // ClaimData check first.
     KIWI_RETURN_IF_ERROR(datadir::ClaimData(place).status());
     KIWI_RETURN_IF_ERROR(stored.status());
     return {StatusCode::kCorruption,
@@ -198,8 +200,9 @@ Status Engine::ChooseIdentity(const EngineOptions& options) {
   const Result<std::string> staged = staged_.Name(feature_level_);
   KIWI_RETURN_IF_ERROR(staged.status().WithContext(staged_.path()));
   staged_name_ = *staged;
-  // A node without a raft port founds a cluster of its own. But with a staged file and cluster-enabled it waits for an
-  // operator, because as a clone it could be sent the clients of the original cluster.
+  // A node without a raft port founds a cluster of its own. The exception is a node with
+  // cluster-enabled that would start from a staged file: it waits for an operator, because as a
+  // clone it could be sent the original cluster's clients.
   if (options.self.raft_port == 0 && (staged_name_.empty() || !options.cluster_enabled)) {
     identity::NodeView self{.self = options.self, .staged = staged_name_};
     self.self.id = options.node.core.id;
@@ -325,12 +328,13 @@ Status Engine::ClaimDirectory(const EngineOptions& options) {
 std::optional<datadir::Damage> Engine::FindDamage(const EngineOptions& options,
                                                   Status error) const {
   const bool in_log = suspect_ == Suspect::kLog;
-  // RocksDB and LevelDB report an unreadable file like any other error of the system.
+  // RocksDB and LevelDB report an unreadable file as a generic I/O error, so look for such a file.
   if (in_log && error.code() == StatusCode::kIo) {
     error = datadir::FindUnreadableFile(PlaceOf(options).log_path);
   }
   const bool lost_log = in_log && error.code() == StatusCode::kNotFound;
-  // A donor that cannot load its staged file stays up, so that the operator can try a smaller one.
+  // If the node that supplies a new cluster's data cannot load its staged file, treat that as damage. The node then
+  // stays up, and the operator can stage a smaller file.
   const bool bad_file = !in_log && identity_.pending && identity_.donates() &&
                         !KeepsLog(identity_, persistent_) && error.code() != StatusCode::kConfig;
   if (suspect_ == Suspect::kNone ||
@@ -360,6 +364,9 @@ void Engine::CreateNode(const EngineOptions& options) {
   if (log_on_disk())
     node.last_run = applier_->watch().Open(dir_, label_.incarnation, log_->LastIndex());
   node.core.random_seed = EntropySeed();
+  node.core.term_entry = [this] {
+    return keyspace_->settled() ? nullptr : EncodeFirstEntry(first_commands_);
+  };
   repairing_ = label_.repairing || (unopened_ && !unopened_->blank());
   loss_marked_ = label_.repairing || (shutdown_marker_ && shutdown_marker_->log_maybe_truncated());
   node.core.log_maybe_truncated = loss_marked_;
@@ -448,8 +455,8 @@ Status Engine::LoadSpared() {
     spared_.term = summary_.users_term;
     spared_.index = summary_.users_index;
   }
-  // The first checkpoint after a restore has the users of the backup. The first entry replaces
-  // them.
+  // Right after a restore, the checkpoint still has the ACL users of the backup. Apply the commands of the cluster's
+  // first log entry, which replace them.
   if (identity_.ticket && spared_.index < identity_.first_commit.value_or(0)) {
     for (const auto& command : identity_.ticket->commands)
       ApplyUserChange(command, spared_.records);
@@ -550,8 +557,8 @@ Status Engine::StoreIdentity() {
   return datadir::RemoveMirrored(dir_ + "/" + datadir::kIdentityFileName);
 }
 
-// After a crash, a node does not know that its last acknowledged writes are committed. A barred
-// node has no leader to tell it, so it applies its whole log.
+// Applies the whole log if this node is barred from its cluster. After a crash, a node does not know that its last
+// acknowledged writes are committed, and a barred node has no leader to tell it.
 void Engine::ApplyLogIfBarred() {
   if (identity().barred_by == 0) return;
   node_->driver().Update([](raft::Core& core) { core.CommitRetired(); });
@@ -569,7 +576,8 @@ Result<std::string> Engine::ReadUsers() {
   const raft::LogIndex applied = node_->applied_index();
   keyspace::Records users;
   KIWI_RETURN_IF_ERROR(users.Load(EncodeUsers(*keyspace_)));
-  // A barred node that is stuck at a record has later entries, which it may have acknowledged.
+  // A barred node may be stuck at a record that it cannot apply. Take the user changes from the later entries too,
+  // because it may have acknowledged them.
   if (identity().barred_by != 0) KIWI_RETURN_IF_ERROR(ApplyUserChanges(*log_, applied + 1, users));
   return commands::EncodeUsers(users);
 }
@@ -579,7 +587,7 @@ Status Engine::StageOwn() {
   if (!node_->membership().voters.empty()) {
     ApplyLogIfBarred();
     KIWI_RETURN_IF_ERROR(node_->applier().WaitCheckpoint());
-    store = snapshots_->store();  // Even distrusted data may be the last copy.
+    store = snapshots_->store();  // Use even diverged data, which may be the last copy.
   } else if (remnant_) {
     KIWI_ASSIGN_OR_RETURN(store, datadir::StateStore::Open(remnant_->options, remnant_->name));
   } else {
@@ -597,7 +605,7 @@ Result<std::string> Engine::RefreshStaged() {
     name = next_keys.ok() ? datadir::StagedFile(dir_, *next_keys).Name(feature_level_)
                           : next_keys.status();
   }
-  if (!name.ok()) (void)staged_.Remove();  // It would prevent the next start of a blank node.
+  if (!name.ok()) (void)staged_.Remove();  // A bad file would make the next start fail.
   MutexLock lock(identity_mu_);
   staged_name_ = name.ok() ? *name : std::string();
   return name;
@@ -755,9 +763,10 @@ Status Engine::Load(const EngineOptions& options) {
   }
   if (label_.phase == datadir::DataLabel::Phase::kBeginning) {
     host.meta.membership = first_membership_;
-    // This checkpoint must not be sent to other members until BeginGeneration has added its entry.
+    // A checkpoint below its membership's index is never sent to other members. So name the index of the entry that
+    // BeginGeneration will add, which they must not miss.
     host.meta.membership.index = applied_index_ + (founds && identity_.donates() ? 1 : 0);
-    // The seed must be on disk before the first entry: replay depends on it.
+    // Write a first checkpoint, because replaying any entry needs the keyspace's hash seed to be on disk.
     {
       const keyspace::StripeLock lock(*keyspace_, keyspace::StripeSet::All(),
                                       keyspace::LockMode::kExclusive);
@@ -806,7 +815,8 @@ Status Engine::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_
       log_->LastIndex(), applied_index_);
   raft::HardState hard_state = initial_.hard_state;
   if (hard_state.term < checkpoint.term) {
-    // Terms and votes are always synced, so this log is an old copy that may lack votes. Only a sole voter goes on.
+    // Terms and votes are always synced, so a log with an earlier term than the checkpoint is an old copy that may lack
+    // votes. Only the sole voter of a cluster can safely continue with it.
     if (checkpoint.membership.voters != std::vector<raft::NodeId>{node_id}) {
       suspect_ = Suspect::kLog;
       return {StatusCode::kCorruption, "the log is from an earlier term than the checkpoint"};
@@ -817,16 +827,16 @@ Status Engine::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_
   return log_->Write({.hard_state = &hard_state, .snapshot = &checkpoint});
 }
 
-// Commits the whole log under the ticket's membership, which supersedes all membership changes in
-// the log, and then commits the ticket's commands. If a later start repeats this, it only appends
-// those commands again.
+// Founds or refounds the cluster as the identity::Ticket orders. Commits the whole log under the ticket's membership,
+// which supersedes all membership changes in the log, and then commits the ticket's commands. If a later start repeats
+// this, it only appends those commands again.
 Status Engine::BeginGeneration() {
   const identity::Ticket& ticket = identity_.ticket.value();
   identity_.first_commit = 0;
   if (!identity_.donates() && ticket.commands.empty()) return {};
   const std::vector<raft::Entry> first = {{.term = initial_.hard_state.term + 1,
                                            .index = log_->LastIndex() + 1,
-                                           .data = EncodeFirstEntry(ticket)}};
+                                           .data = EncodeFirstEntry(ticket.commands)}};
   raft::Membership membership = ticket.membership;
   // Snapshots older than the membership's index are never sent, so every node that can become leader has this entry.
   identity_.first_commit = membership.index = first.front().index;
@@ -868,7 +878,7 @@ Status ApplyUsersOfEntry(const raft::Entry& entry, keyspace::Records& records) {
   KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&in, &envelope));
   raft::RecordReader reader;
   while (reader.Next(&in)) {
-    // The guard of a change of users demands no version of the slot states.
+    // A change of ACL users is guarded only by its user, never by a version of the slot states.
     if (reader.kind() == raft::RecordKind::kGuard &&
         !GuardHolds(reader.guard(), records, /*slots_version=*/0)) {
       in.remove_prefix(reader.guard().length);

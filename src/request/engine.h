@@ -9,6 +9,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/clock.h"
@@ -38,7 +39,7 @@
 namespace kiwi::request {
 
 struct EngineOptions {
-  // This node as a member. A blank node without a raft port founds a cluster of its own.
+  // This node's entry in the membership. A node without data and without a raft port founds a cluster of its own.
   raft::Member self;
   bool cluster_enabled = false;
   std::string dir = "data";
@@ -61,7 +62,7 @@ struct EngineOptions {
   raft::NodeOptions node;
 };
 
-// Returns the rows of the engine's own fields. `keyspace` and `node` have rows in their folders.
+// Returns the configuration options for EngineOptions, except for `keyspace` and `node`, which define their own.
 config::Rows EngineRows(EngineOptions& o);
 config::Rows KeySourceRows(storage::KeySource& o);
 
@@ -72,9 +73,9 @@ datadir::DataPlace PlaceOf(const EngineOptions& options);
 
 class Engine {
  public:
-  // Locks the directory, carries out a pending ticket (identity.h), checks whose data it holds
-  // (data_label.h), opens the log and its state, and loads the last checkpoint. The Raft node is
-  // created but not started.
+  // Locks the data directory, carries out a pending order to join or found a cluster
+  // (identity::Ticket), checks that the data belong to this node (data_label.h), opens the log, and
+  // loads the last checkpoint. The Raft node is created but not started.
   //
   // A member moves damaged data to quarantine and opens without them (repair.h). A blank node, or
   // one with damage that no peer can repair, gets an empty engine in memory that belongs to no
@@ -105,16 +106,22 @@ class Engine {
 
   // SetIdentity, staged, StageOwn and RefreshStaged wait for the disk, and their calls must not overlap.
 
-  // The new identity takes effect even if it cannot be stored.
+  // Replaces the identity and writes it to disk. The new identity takes effect even if the write fails.
   Status SetIdentity(const datadir::Identity& identity) KIWI_EXCLUDES(identity_mu_);
   datadir::StagedFile& staged() { return staged_; }
-  // Stages a copy of the applied data. A barred node applies its whole log first. A damaged node
-  // stages its surviving checkpoint.
+  // Copies this node's data to the staged file, from which a cluster can be founded. A node that is barred from its
+  // cluster applies its whole log first. A damaged node copies its surviving checkpoint.
   Status StageOwn();
   // Reads the name of the staged file again and returns it. Describe reports it from now on.
   Result<std::string> RefreshStaged() KIWI_EXCLUDES(identity_mu_);
 
-  // Returns kNoSpace if the next start would lack the space to carry out a ticket. May block.
+  // Sets the commands that this node logs before any others if it becomes leader while the keyspace is not settled
+  // (KeyspaceOptions::settled). They must have no effect on a settled keyspace. Call it before the node starts.
+  void SetFirstCommands(std::vector<std::vector<std::string>> commands) {
+    first_commands_ = std::move(commands);
+  }
+
+  // Returns kNoSpace if the disk is too full for the next start to join or found a cluster. May block.
   Status CheckRoom() const;
   // Returns the keyspace records that survived disk damage: those of the surviving checkpoint, updated with the newest
   // known ACL users.
@@ -130,17 +137,16 @@ class Engine {
   // Rewrites the identity file and the log summary under the current key. Returns kAborted after
   // StopScrubber.
   Status ResealUsers() KIWI_EXCLUDES(scrubber_mu_);
-  // Starts the applier's watch, which restarts this program with `restart_args` after a record has
-  // failed.
+  // Starts the ApplyWatch, which restarts this program with `restart_args` if applying a record crashes or hangs.
   void StartWatch(std::vector<std::string> restart_args);
   // Saves the bytes of a voided record for a bug report, unless the data are encrypted. Blocks.
   void KeepVoided(std::string_view record) const;
   // See Scrubber::Start and Scrubber::Stop. Stop the scrubber before the applier's collaborators are destroyed.
   Status StartScrubber(std::function<void()> restart);
   void StopScrubber();
-  // Returns true if the node has detected a loss of data or has recovered from one. The caller must
-  // then call PersistLossMark. Logs advice for the operator while data are missing and no leader is
-  // known. One thread calls this a few times a second. Never blocks.
+  // Returns true if the caller must call PersistLossMark, because the node has detected a loss of log entries or has
+  // recovered from one. Also logs advice for the operator while entries are missing and no leader is known. One thread
+  // calls this a few times a second. Never blocks.
   bool CheckLossMark();
   // Records whether this node may vote after a restart. It blocks, and calls must not overlap. A
   // failure is logged, and CheckLossMark then returns true again.
@@ -151,8 +157,8 @@ class Engine {
   void AddStats(metrics::Report& out);
 
  private:
-  // The files that a kCorruption from OpenData is blamed on. kNone means that the disk returned what was written, so
-  // a repair from other nodes would not help: they would fail in the same way.
+  // The files that count as damaged if OpenData returns kCorruption. kNone means that the checkpoint is intact but
+  // cannot be loaded. A copy from another node would fail in the same way, so no repair is tried.
   enum class Suspect : uint8_t { kLog, kState, kNone };
 
   Engine(const EngineOptions& options, Clock* clock);
@@ -229,7 +235,7 @@ class Engine {
   Suspect suspect_ = Suspect::kLog;
   // Empty if nothing is stored on disk. Guarded by label_mu_ while the node runs.
   std::optional<datadir::UncleanShutdownMarker> shutdown_marker_;
-  std::atomic<bool> loss_marked_{false};  // The label or the marker forbids this node to vote.
+  std::atomic<bool> loss_marked_{false};  // The disk records that this node must not vote.
   std::atomic<bool> repairing_{false};    // A copy of label_.repairing.
   int64_t advised_ns_ = 0;  // When CheckLossMark last logged its advice or saw a leader.
   std::unique_ptr<raft::DurableLog> log_;
@@ -239,6 +245,7 @@ class Engine {
   std::unique_ptr<keyspace::Checkpointer> checkpointer_;
   std::unique_ptr<datadir::SnapshotKeeper> snapshots_;
   std::unique_ptr<Applier> applier_;
+  std::vector<std::vector<std::string>> first_commands_;
   std::unique_ptr<raft::Node> node_;
   std::unique_ptr<datadir::DiskReserve> reserve_;  // Null if nothing is stored on disk.
   Mutex scrubber_mu_;  // Keeps StopScrubber from destroying the scrubber during ResealUsers.

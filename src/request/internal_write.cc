@@ -3,6 +3,7 @@
 #include <chrono>
 #include <utility>
 
+#include "acl/users.h"
 #include "base/mutex.h"
 #include "base/numbers.h"
 #include "protocol/reply_check.h"
@@ -21,8 +22,8 @@ Status StaleUserError() {
 
 WriteResult ParseWriteReply(std::string resp) {
   if (const std::string_view error = protocol::ErrorOf(resp); !error.empty()) {
-    return Status(error.starts_with("TRYAGAIN ") ? StatusCode::kBusy : StatusCode::kInvalidArgument,
-                  std::string(error));
+    const bool transient = protocol::ErrorCode(error) == "TRYAGAIN";
+    return Status(transient ? StatusCode::kBusy : StatusCode::kInvalidArgument, std::string(error));
   }
   uint64_t count = 0;
   const bool is_count = resp.starts_with(':') &&
@@ -55,8 +56,8 @@ WriteResult AwaitResult(raft::Node& node, FunctionRef<void(InternalWrite::Done)>
   }
 }
 
-// Passes a change of the shared state to the first shard. That shard sends its reply in RESP, or an
-// empty one if the guard has failed.
+// Sends a change of users, functions or settings to the first shard. An empty reply means that the client's ACL user
+// has changed, so the permission is checked again before the next attempt.
 WriteResult ExecuteSharedChange(ClientWriteScope& client, const std::vector<std::string>& args) {
   constexpr int kAttemptsMax = 10;
   for (int attempt = 0; attempt < kAttemptsMax; ++attempt) {
@@ -64,7 +65,7 @@ WriteResult ExecuteSharedChange(ClientWriteScope& client, const std::vector<std:
         {.args = args, .user = client.user().name, .user_digest = client.user().digest});
     client.NoteSharedChange(std::move(outcome.incomplete));
     if (const std::string_view error = protocol::ErrorOf(outcome.reply);
-        error.starts_with(ProposalErrorText(raft::ProposalError::kUnknown))) {
+        protocol::ErrorCode(error) == "UNKNOWN") {
       client.NoteUnknownOutcome();
       return Status(StatusCode::kNoQuorum, std::string(error));
     }
@@ -183,9 +184,8 @@ WriteResult ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std
 Status ExecuteInternalChange(raft::Node& node, const std::vector<std::string>& args) {
   const WriteResult result = ExecuteInternalWrite(node, 0, args);
   if (result.ok()) return {};
-  std::string_view error = result.status().message();
-  if (error.starts_with("ERR ")) error.remove_prefix(4);
-  return {StatusCode::kUnavailable, std::string(error)};
+  return {StatusCode::kUnavailable,
+          std::string(protocol::WithoutErrPrefix(result.status().message()))};
 }
 
 }  // namespace kiwi::request

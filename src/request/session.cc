@@ -56,8 +56,8 @@ Session::Session(const SessionServices* services, net::Connection* connection,
       last_active_ms_(record_->endpoint.created_ms) {
   connection_->SetHandler(this);
   home_->Add(this);
-  // A certificate logs in through an empty batch, which waits for current users as AUTH does. No
-  // input is parsed until then, because the parser's limits depend on the login.
+  // Log in by client certificate. An empty batch does that, because the login may have to wait for current ACL users,
+  // as AUTH does. No input is parsed until it returns, because the parser's limits depend on the login.
   if (!state_.record->endpoint.certificate_users.empty() && !path_.dispatcher.draining())
     Submit(SystemClock().MonotonicNs(), /*again=*/false);
 }
@@ -80,7 +80,7 @@ void Session::OnDrained(net::Connection&) {
   over_soft_since_ms_ = 0;
   if (in_flight_ || moving_) return;
   Pump(SystemClock().MonotonicNs());
-  home_->loop().Wake();  // This iteration has already drained the channel, so ask for another.
+  home_->loop().Wake();  // The loop has already run its batches for this iteration.
 }
 
 void Session::OnEndOfInput(net::Connection&) {
@@ -125,7 +125,7 @@ void Session::DeleteIfDone() {
     return;
   }
   if (batch_.outcome.deferred.pending()) path_.dispatcher.OnBatchBack();
-  // Audit a revocation that closed the connection before any request noticed it.
+  // If the connection was closed because its user was revoked, Refresh writes that to the audit log.
   if (services_.audit->enabled()) (void)state_.login.Refresh();
   // If the client had been woken from a blocking command, wake the next client in its queue instead.
   path_.blocked.CommandDone(batch_, BlockedClients::Outcome::kFailed);
@@ -220,9 +220,7 @@ bool Session::ParseInput() {
     }
     requests.Add(command, first, priority);
     // Such a command may change how the following input is parsed.
-    if (command != nullptr && command->Is(commands::Special::kEndsBatch)) {
-      break;
-    }
+    if (command != nullptr && command->spec->ends_batch) break;
   }
   connection::ClientRecord::Count(record_->input_bytes, used);
   services_.stats->Local().Add(Counter::kInputBytes, used);
@@ -326,8 +324,8 @@ void Session::RunOnLoop() {
     outcome.replies.clear();
     if (OverOutputLimit(now_ns / 1'000'000)) return;
   }
-  // Push messages wait for the end of the batch. A pass may only have prepared the next request, for example by
-  // deleting expired keys, and that request's reply must precede the resulting messages.
+  // Send push messages only after the whole batch, not after each pass. A pass may only have prepared the next request,
+  // for example by deleting expired keys, and that request's reply must precede the resulting messages.
   const bool answered = !outcome.deferred.pending() && batch_.finished();
   if (answered) SendPushes(now_ns / 1'000'000);
   tracer_.AfterPass(answered);
@@ -379,8 +377,8 @@ void Session::OnWithdrawn(int64_t now_ns) {
   home_->watch().End(batch_.watched, BatchEnd::kProvedNothing, now_ns);
 }
 
-// No batch is in flight, so no other thread will look for the session on this loop. CLIENT KILL
-// flags the record before it asks the loops, and Arrive checks that flag.
+// Unregisters the session from its loop before a move. No batch may be in flight. A CLIENT KILL during the move finds
+// the session on no loop, but it sets kCloseSoon first, and Arrive checks that flag.
 void Session::LeaveHome() {
   if (paused_) LeavePause();
   home_->Remove(*this);
@@ -417,7 +415,7 @@ constexpr size_t kCopiedMax = 16 << 10;
 
 }  // namespace
 
-// Push messages follow the replies of the batch in flight, unless that batch is waiting.
+// Sends the queued push messages. They wait for the replies of a running batch, but not for a blocked or paused one.
 void Session::OnPushes() {
   if (connection_ == nullptr || moving_) return;
   const bool executes = in_flight_ && !paused_ && !record_->Has(connection::ClientRecord::kBlocked);
@@ -430,7 +428,8 @@ void Session::SendPushes(int64_t now_ms) {
   if (queue == nullptr) [[likely]]
     return;
   const bool resp3 = record_->resp_version.load(std::memory_order_relaxed) == 3;
-  // An alert means that subscriptions were revoked. A batch in flight owns them, so the alert waits until it ends.
+  // An alert from the queue means that subscriptions were revoked. End them only while no batch is in flight, because
+  // the thread that runs the batch owns them.
   if (!in_flight_ && !record_->Has(connection::ClientRecord::kCloseSoon) && queue->TakeAlert()) {
     std::string notices;
     protocol::ReplyWriter writer(&notices, resp3 ? 3 : 2);
@@ -440,8 +439,8 @@ void Session::SendPushes(int64_t now_ms) {
   }
   std::vector<connection::PushMessage> messages;
   if (!queue->Take(&messages)) return CloseOver(ClientLimit::kOutputBuffer);
-  // A transaction that ended all subscriptions may leave messages behind. A RESP2 client would
-  // mistake them for replies.
+  // Drop the messages of a RESP2 client that is no longer subscribed, because it would mistake them for replies. This
+  // happens after a transaction that ended all subscriptions.
   const bool unexpected = !resp3 && !record_->subscribed() &&
                           !record_->Has(connection::ClientRecord::kMonitor) &&
                           !record_->Has(connection::ClientRecord::kReplica);
@@ -505,8 +504,8 @@ size_t Session::InputLimit() const {
   return state_.authenticated() ? limit : std::min(limit, kMaxInputOfStrangers);
 }
 
-// The limit covers an incomplete request, the open transaction and the names of subscriptions
-// together.
+// Closes the connection and returns true if its incomplete request, open transaction and
+// subscription names together exceed InputLimit().
 bool Session::OverInputLimit() {
   const size_t unfinished = batch_.requests.empty() ? connection_->input().size() : 0;
   if (state_.multi.bytes() + state_.subscriptions().bytes() + unfinished <= InputLimit())
@@ -564,9 +563,9 @@ void Session::EndUnread(int64_t now_ns) {
   if (connection_ != nullptr) connection_->SetReadHint(0);
 }
 
-// Returns true if the client has filled its input buffer and has read no replies for kStuckMs. Client and server would
-// the server would wait for each other forever, or other clients would wait for its memory. A
-// client that has sent all its requests may read as slowly as it likes.
+// Returns true if the client has filled its input buffer and has read no replies for kStuckMs. It must then be closed,
+// or client and server would wait for each other forever, or other clients would wait for its memory. A client that has
+// sent all its requests may read as slowly as it likes.
 bool Session::IsStuck(int64_t now_ms) {
   const size_t unsent = connection_->unsent_bytes();
   const bool fills_memory =

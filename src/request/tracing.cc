@@ -32,7 +32,7 @@ std::string OperationOf(const Request& request) {
 // Counts the requests, except a final CLIENT TRACE, which belongs to the next trace rather than to this one.
 size_t CountOperations(const Requests& requests) {
   const commands::Command* const last = requests[requests.size() - 1].command;
-  return requests.size() - (last != nullptr && last->full_name == "client|trace" ? 1 : 0);
+  return requests.size() - (last != nullptr && last->Is(commands::Special::kTrace) ? 1 : 0);
 }
 
 std::string OperationOf(const Requests& requests, size_t count) {
@@ -99,7 +99,7 @@ void BatchTracer::BeginTrace() {
              batch_.requests.bytes_held(), batch_.session().record->endpoint.address);
 }
 
-// There is no span if the parent is not sampled, or the only request is CLIENT TRACE.
+// Opens the batch's span, unless the parent is not sampled or the only request is CLIENT TRACE.
 void BatchTracer::BeginSpan(const SpanContext& parent) {
   EndSpan();
   const Requests& requests = batch_.requests;
@@ -126,7 +126,8 @@ void BatchTracer::BeginSpan(const SpanContext& parent) {
   batch_.outcome.times.sampled = true;
 }
 
-// The stages follow each other without gaps and end now. Parsing precedes the span.
+// Adds a child span for each Stage of the pass, computed backwards from now. Parsing gets none,
+// because it ends before the batch's span begins.
 void BatchTracer::AddStageSpans(const StageDurations& stages) {
   if (span_->passes == kPassesWithSpansMax) return;
   ++span_->passes;

@@ -85,8 +85,8 @@ class LibrarySet {
     return found == libraries_.end() ? nullptr : found->second;
   }
 
-  // Adds the library in place of one with its name. Returns false and sets *error if another library
-  // has one of its functions.
+  // Adds the library, replacing any of the same name. Returns false and sets *error if another library already defines
+  // one of its function names.
   bool Add(LibraryRef library, std::string* error) {
     Remove(library->name);
     for (const StoredFunction& function : library->functions) {
@@ -125,11 +125,11 @@ class LibrarySet {
   std::set<std::string> functions_;                   // Names in lower case.
 };
 
-// Cluster clients send each change to every shard, and expect all of them to succeed. The shards share their
-// libraries, so a change that repeats the previous one must not fail.
+// Returns true if repeating a FUNCTION write must succeed. Cluster clients send each such write to every shard, but the
+// shards share their libraries, so all but the first are repeats.
 bool ToleratesRepeats(const Context& ctx) { return ctx.keyspace.slots().sharded(); }
 
-// Returns true if a library with this text may not be added without REPLACE. `present` may be null.
+// Returns true if loading `text` needs REPLACE. `present` is the stored library of the same name, or null.
 bool IsNameTaken(const Context& ctx, const LibraryRef& present, std::string_view text) {
   return present != nullptr && !(ToleratesRepeats(ctx) && present->text == text);
 }
@@ -165,8 +165,8 @@ void FunctionLoad(Context& ctx) {
   ctx.reply.Bulk(name);
 }
 
-// If `removed` is set, records `name` among the recently deleted libraries and returns true. Otherwise returns
-// whether `name` is among them.
+// Lets a repeated FUNCTION DELETE succeed. If `removed` is set, records `name` among the recently deleted libraries and
+// returns true. Otherwise returns whether `name` is among them.
 bool TrackDeletion(keyspace::Records& records, std::string_view name, bool removed) {
   constexpr std::string_view kRecord = "shard:deleted-libraries";
   constexpr size_t kNamesMax = 256;
@@ -264,7 +264,7 @@ void Restore(Context& ctx) {
 
 // --- changes in a sharded cluster ---
 
-// Runs a write of FUNCTION. In a sharded cluster, the client's node turns it into kFunctionCommand.
+// Runs the FUNCTION write kChange. In a sharded cluster, submits it as kFunctionCommand instead, so all shards get it.
 template <Handler kChange>
 void ChangeFunctions(Context& ctx) {
   if (!ctx.keyspace.slots().sharded()) return kChange(ctx);
@@ -357,14 +357,14 @@ constexpr std::string_view kPerFunction = "O(N) where N is the number of functio
 constexpr CommandSpec kFunctionSubcommands[] = {
     Spec("delete", ChangeFunctions<Delete>, 3, kWrite | kNoScript, kNoKeys,
          {"library", "7.0.0", "O(1)", "Removes a library of functions."},
-         {.tips = kToAllShards, .effect = effects::Functions}),
+         {.tips = kToAllShards, .effect = effects::Functions, .audited = {2, 2, 1}}),
     Spec("dump", Dump, 2, kNoScript | kReadsKeyspace, kNoKeys,
          {"", "7.0.0", kPerFunction, "Answers all libraries as one payload."}),
     Spec("flush", ChangeFunctions<FunctionFlush>, -2, kWrite | kNoScript, kNoKeys,
          {"[ASYNC | SYNC]", "7.0.0", kPerFunction, "Removes all libraries of functions."},
          {.tips = kToAllShards, .effect = effects::Functions}),
     Help("7.0.0"),
-    // kCheap makes it run on a net loop, because functions may occupy all workers.
+    // kCheap runs FUNCTION KILL on a net loop, because long-running functions may occupy all workers.
     Spec("kill", FunctionKill, 2, kNoScript | kAllowBusy | kCheap, kNoKeys,
          {"", "7.0.0", "O(1)", "Ends the function that runs."},
          {.tips = "request_policy:all_shards response_policy:one_succeeded"}),

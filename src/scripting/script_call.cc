@@ -27,8 +27,8 @@ constexpr size_t kShaBytes = 40;
 // Says how a logged call names its program. EVAL always carries its text, so that it still runs if
 // a SCRIPT FLUSH precedes it in the log.
 enum LoggedKind : uint8_t {
-  kByText = 't',        // All nodes store the script if the same text is sent again soon.
-  kByStoredText = 'T',  // All nodes store the script.
+  kByText = 't',        // The text. Nodes store it only if the same text is sent again soon.
+  kByStoredText = 'T',  // The text, which all nodes store.
   kBySha = 'h',
   kByFunction = 'f',
 };
@@ -142,7 +142,7 @@ ScriptTarget ShaTarget(std::string_view sha, const ScriptStore& scripts) {
   return Target(std::move(found.script), found.replicated);
 }
 
-// Finds the program of a logged call. The result must not depend on scripts that only this node remembers.
+// Finds the program of a kLoggedScript call. Ignores SHA-1s that only this node has cached, so that all nodes agree.
 ScriptTarget LoggedTarget(const LoggedName& name, ScriptStore& scripts) {
   const std::string_view body = name.body;
   switch (name.kind) {
@@ -191,7 +191,7 @@ bool FindScriptKeys(Args args, std::vector<int>* positions) {
 
 // --- the call ---
 
-// Measures the memory that an applied call adds during the life of this object.
+// Measures how much memory an applied script adds beyond its arguments, and stores that in ProgramHabits::extra_bytes.
 class GrowthMeter {
  public:
   GrowthMeter(const Context& ctx, keyspace::ProgramHabits* habits) : ctx_(ctx), habits_(habits) {
@@ -212,8 +212,8 @@ class GrowthMeter {
   uint64_t expected_bytes_ = 0;
 };
 
-// Adds to the checksum whether an applied script was stopped or failed. Its reply starts at
-// `reply_begin`.
+// Adds the outcome of an applied script (stopped, failed or neither) to the keyspace checksum, by which nodes detect
+// divergence. The script's reply starts at `reply_begin`.
 void NoteScriptEnd(const Context& ctx, script::Stop stop, size_t reply_begin) {
   const bool failed = std::string_view(ctx.reply.buffer()).substr(reply_begin).starts_with('-');
   ctx.keyspace.checksum().AddScriptEnd(ctx.db.access().log_index,
@@ -322,7 +322,7 @@ constexpr KeySpec kReadKeys[] = {
     {.flags = kReadUse, .begin = 2, .last = -1, .notes = kReadKeysNote, .numbered = true}};
 constexpr KeySpec kShaReadKeys[] = {{.flags = kReadUse, .begin = 2, .last = -1, .numbered = true}};
 
-// kCheap lets a net loop start the call, with a small budget.
+// kCheap lets a net loop try the script with a small budget (kQuickScriptWork). A longer script reruns on a worker.
 constexpr uint32_t kFlags = kNoScript | kStale | kSkipMonitor | kNoMandatoryKeys | kMovableKeys |
                             kScript | kAllStripes | kCheap;
 
@@ -337,7 +337,7 @@ constexpr CommandSpec kEvalCommands[] = {
          {.key_specs = kShaKeys, .find_keys = FindScriptKeys},
          {"sha1 numkeys [key...] [arg...]", "2.6.0", kScriptCost,
           "Runs a stored Lua script by its SHA-1."},
-         {.cost = MeteredCost}),
+         {.audited = {1, 1, 1}, .cost = MeteredCost}),
     Spec("eval_ro", RunScript, -3, kFlags | kReadOnly,
          {.key_specs = kReadKeys, .find_keys = FindScriptKeys},
          {"script numkeys [key...] [arg...]", "7.0.0", kScriptCost,
@@ -347,16 +347,16 @@ constexpr CommandSpec kEvalCommands[] = {
          {.key_specs = kShaReadKeys, .find_keys = FindScriptKeys},
          {"sha1 numkeys [key...] [arg...]", "7.0.0", kScriptCost,
           "Runs a stored Lua script that only reads, by its SHA-1."},
-         {.cost = MeteredCost}),
+         {.audited = {1, 1, 1}, .cost = MeteredCost}),
     Spec("fcall", RunScript, -3, kFlags | kLogged,
          {.key_specs = kKeys, .find_keys = FindScriptKeys},
          {"function numkeys [key...] [arg...]", "7.0.0", kFunctionCost, "Calls a function."},
-         {.cost = MeteredCost}),
+         {.audited = {1, 1, 1}, .cost = MeteredCost}),
     Spec("fcall_ro", RunScript, -3, kFlags | kReadOnly,
          {.key_specs = kReadKeys, .find_keys = FindScriptKeys},
          {"function numkeys [key...] [arg...]", "7.0.0", kFunctionCost,
           "Calls a function that only reads."},
-         {.cost = MeteredCost}),
+         {.audited = {1, 1, 1}, .cost = MeteredCost}),
     Spec(kLoggedScript, RunScript, -3, kWrite | kInternal | kScript | kAllStripes,
          {.find_keys = FindScriptKeys},
          {"", "7.0.0", kScriptCost, "A call of a script or function, as the log holds it."},
@@ -404,7 +404,8 @@ std::string LoggedScriptName(Args args, const ScriptTarget& target, const acl::A
       name.kind = target.replicated ? kByStoredText : kByText;
       break;
     case Kind::kSha:
-      // A script that is unknown now may be there when the call is applied.
+      // Log an unknown SHA-1 as it is, because its script may be loaded before the call is applied. Log the text of a
+      // script that only this node has cached.
       name.kind = target.program == nullptr || target.replicated ? kBySha : kByStoredText;
       if (name.kind == kByStoredText) name.body = target.program->text;
   }

@@ -29,23 +29,10 @@ std::atomic<ScriptHost::Observer> g_observer{nullptr};
 constexpr std::string_view kNonLocalKey =
     "ERR Script attempted to access a non local key in a cluster node";
 
-// Keyless commands that give the same reply on all nodes. An applied script may call no other
-// keyless command.
-constexpr std::string_view kAlike[] = {"ping",
-                                       "echo",
-                                       "time",
-                                       "select",
-                                       "wait",
-                                       "waitaof",
-                                       "cluster|keyslot",
-                                       "cluster|countkeysinslot",
-                                       "cluster|getkeysinslot"};
-// Reads whose replies differ between nodes.
-constexpr std::string_view kDifferent[] = {"object|idletime", "object|freq", "memory|usage"};
-
-template <size_t kCount>
-bool IsOneOf(const Command& command, const std::string_view (&names)[kCount]) {
-  return std::find(std::begin(names), std::end(names), command.full_name) != std::end(names);
+bool IsDeterministic(const Command& command) {
+  const Determinism determinism = command.spec->determinism;
+  return determinism == Determinism::kIfOnKeys ? command.Is(kWrite | kReadOnly)
+                                               : determinism == Determinism::kAlways;
 }
 
 // Returns true if every node must run the command, so that the script has to go through the log.
@@ -56,7 +43,7 @@ bool MustBeLogged(const Command& command) {
 // Valkey's test suite calls DEBUG SLEEP in a script that writes. An applied script has no server to
 // run DEBUG, so the host sleeps itself.
 bool SleepsForTest(const Command& command, Args args) {
-  return command.full_name == "debug" && args.size() == 3 && EqualsIgnoreCase(args[1], "sleep");
+  return command.Is(Special::kDebug) && args.size() == 3 && EqualsIgnoreCase(args[1], "sleep");
 }
 void SleepForTest(Args args, protocol::ReplyWriter& reply) {
   double seconds = 0;
@@ -65,15 +52,16 @@ void SleepForTest(Args args, protocol::ReplyWriter& reply) {
   reply.Ok();
 }
 
-// Server commands may look at the whole keyspace, as in QueuedCommands::Stripes.
+// Returns the stripes that a script must hold to call the command. A command that is neither a read, a write nor fast
+// needs all of them, because it may look at the whole keyspace (see QueuedCommands::Stripes).
 keyspace::StripeSet StripesOf(const Command& command, Args args) {
   keyspace::StripeSet stripes = CommandTable::Stripes(command, args);
   if (!command.Is(kWrite | kReadOnly | kFast)) stripes.AddAll();
   return stripes;
 }
 
-// Returns `unix_us`, raised if needed above the TIME that the previous script saw, and records the result.
-// Only apply calls this, with all stripes held exclusively.
+// Makes TIME differ between scripts: returns `unix_us`, raised if needed above the value that the previous script got,
+// and records the result. Only apply calls this, with all stripes held exclusively.
 int64_t ClaimUniqueTime(keyspace::Records& records, int64_t unix_us) {
   constexpr std::string_view kRecord = "script-time";
   // If the recorded time is further ahead than this, the wall clock was set back, and TIME goes back with it.
@@ -115,7 +103,7 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
   const ScriptAdmission& admission = options_.admission;
   if (command.Is(kWrite) && !admission.write_error.empty())
     return std::string(admission.write_error);
-  // A script that has written must run to its end, because its writes cannot be undone.
+  // Refuse for lack of memory only before the script's first write, because its writes cannot be undone.
   if (command.Is(kDenyOom) && admission.out_of_memory && !has_written_ &&
       (inner_.target.flags & script::kAllowOom) == 0) {
     return "OOM command not allowed when used memory > 'maxmemory'.";
@@ -127,8 +115,7 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
   }
   if (!options_.may_write || command.Is(Special::kPublish)) return {};
   if (SleepsForTest(command, args)) return {};
-  const bool on_keys = command.Is(kWrite | kReadOnly);
-  if (on_keys ? IsOneOf(command, kDifferent) : !IsOneOf(command, kAlike)) {
+  if (!IsDeterministic(command)) {
     return "ERR This command is not allowed from a script that writes: its answer differs "
            "between nodes";
   }

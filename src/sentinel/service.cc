@@ -31,11 +31,13 @@ constexpr size_t kBacklogBytes = 64 << 10;
 // The session closes a subscriber that leaves this many bytes unread.
 constexpr size_t kUnsentBytesMax = 4 * kBacklogBytes;
 
-// Returns the error for an unknown command. For a container such as CONFIG, it must not recommend CONFIG HELP.
+// Returns the error for a command that the Sentinel port does not offer. For a command such as CONFIG, the subcommand
+// is left out, so that the error does not recommend CONFIG HELP.
 std::string UnknownError(commands::Args args) {
   const commands::Command* const named = CommandTable::Get().Find(args.first(1));
   const bool hidden_container = named != nullptr && !named->subcommands.empty() &&
-                                !named->Is(commands::kSentinel) && named->full_name != "client";
+                                !named->Is(commands::kSentinel) &&
+                                !named->Is(commands::Special::kClient);
   return CommandTable::UnknownCommandError(hidden_container ? args.first(1) : args);
 }
 
@@ -117,7 +119,7 @@ void SentinelSession::OnInput(net::Connection& connection) {
 void SentinelSession::OnDrained(net::Connection& connection) {
   connection.ResumeReading();
   OnInput(connection);
-  connection.loop().Wake();  // The loop may be past its flush phase.
+  connection.loop().Wake();  // The loop may have flushed already, so run it again.
 }
 
 void SentinelSession::OnClosed(net::Connection&, const Status&) {

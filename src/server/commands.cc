@@ -24,15 +24,15 @@
 namespace kiwi::commands {
 namespace {
 
-// Configuration changes are serialized, and on a shard the running one may wait for shard 1. So workers that queue
-// behind it declare a long wait, which lets the pool replace them.
+// Lets the pool replace this worker while it waits for a configuration change. Such changes run one at a time, and in a
+// sharded cluster the running one may wait long for shard 1.
 std::optional<runtime::WorkerPool::LongWait> LongWaitIfSharded(Context& ctx) {
   if (!ctx.keyspace.slots().sharded() || request::ThreadMayBlock() == MayBlock::kNo)
     return std::nullopt;
   return std::optional<runtime::WorkerPool::LongWait>(std::in_place);
 }
 
-// As in Redis, no pattern matches this option.
+// As in Redis, CONFIG GET shows this option only if it is named exactly, and never for a pattern.
 constexpr std::string_view kHidden = "key-load-delay";
 
 void ConfigGet(Context& ctx) {
@@ -115,7 +115,8 @@ constexpr std::string_view kPerOption =
 
 constexpr CommandSpec kConfigSubcommands[] = {
     Spec("get", ConfigGet, -3, kConfigFlags, kNoKeys,
-         {"parameter...", "2.0.0", kPerOption, "Answers options with their values."}),
+         {"parameter...", "2.0.0", kPerOption, "Answers options with their values."},
+         {.audited = {2, -1, 1}}),
     Help("5.0.0"),
     Spec("resetstat", ResetStat, 2, kConfigFlags, kNoKeys,
          {"", "2.0.0", "O(1)", "Lets the counters of INFO begin anew."},
@@ -125,7 +126,10 @@ constexpr CommandSpec kConfigSubcommands[] = {
          {.tips = kTipsForAllNodes}),
     Spec("set", ConfigSet, -4, kConfigFlags, kNoKeys,
          {"(parameter value)...", "2.0.0", kPerOption, "Changes options of the running server."},
-         {.tips = kTipsForAllNodes, .redact = redact::ConfigSet}),
+         {.tips = kTipsForAllNodes,
+          .special = Special::kConfigSet,
+          .redact = redact::ConfigSet,
+          .audited = {2, -1, 2}}),
 };
 
 void Time(Context& ctx) {
@@ -154,7 +158,7 @@ void Shutdown(Context& ctx) {
     return std::ranges::count_if(
         options, [name](std::string_view arg) { return EqualsIgnoreCase(arg, name); });
   };
-  // A shutdown never waits for replicas, so there is never one to abort.
+  // SHUTDOWN ABORT always fails, because a shutdown never waits for replicas and so is never pending.
   if (options.size() == 1 && count("abort") == 1)
     return ctx.reply.Error("ERR No shutdown in progress.");
   const auto save = count("save");
@@ -172,7 +176,7 @@ void Shutdown(Context& ctx) {
     }
   }
   ctx.server->components->hooks.request_shutdown();
-  ctx.session->CloseAfterReply();  // The closed connection is the reply.
+  ctx.session->CloseAfterReply();  // As in Redis, a successful SHUTDOWN sends no reply.
 }
 
 constexpr uint32_t kOperator = kAdmin | kNoScript;
@@ -202,10 +206,12 @@ constexpr CommandSpec kServerCommands[] = {
          {"[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]", "1.0.0",
           "O(N) where N is the number of keys changed since the last checkpoint",
           "Ends the server."},
-         {.special = Special::kRecovery}),
+         {.for_recovery = true}),
     Spec("time", Time, 1, kLoading | kStale | kFast, kNoKeys,
          {"", "2.6.0", "O(1)", "Answers the server's clock: Unix seconds and microseconds."},
-         {.tips = "nondeterministic_output", .special = Special::kTime}),
+         {.tips = "nondeterministic_output",
+          .special = Special::kTime,
+          .determinism = Determinism::kAlways}),
 };
 
 }  // namespace

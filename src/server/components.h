@@ -14,7 +14,7 @@
 #include "membership/services.h"
 #include "memory/client_evictor.h"
 #include "memory/defragmenter.h"
-#include "memory/expiry_and_eviction.h"
+#include "memory/reclaimer.h"
 #include "net/loop_pool.h"
 #include "pubsub/keyspace_events.h"
 #include "pubsub/monitors.h"
@@ -40,11 +40,11 @@
 
 namespace kiwi::server {
 
-// Connects a server to its process. Any thread may call the functions, so they must not block.
+// Callbacks to the process that hosts a server. Any thread may call the first two, so those must not block.
 struct ProcessHooks {
   std::function<void()> request_shutdown;
   std::function<void()> request_restart;
-  // Start calls it once the data are loaded, before it binds the metrics port. It may wait.
+  // Server::Start calls this once the data are loaded, before it binds the metrics port. It may wait.
   std::function<void()> loaded = [] {};
   Faults* faults = nullptr;  // Null unless fault injection is enabled.
 };

@@ -233,7 +233,7 @@ void DebugLog(Context& ctx) {
 
 void Error(Context& ctx) { ctx.reply.Error(ctx.args[2]); }
 
-// Replies with those of Redis's fields that apply to Kiwi. Keys never share a value, so refcount is 1.
+// Replies to DEBUG OBJECT with the fields of Redis that apply to Kiwi. Keys never share a value, so refcount is 1.
 void DescribeObject(Context& ctx) {
   std::string text;
   ctx.server->keyspace->Read(ctx.db.index(), StripesOf(ctx.args.subspan(2)), [&](Db& db) {
@@ -454,7 +454,7 @@ constexpr CommandSpec kDebugCommands[] = {
     Spec("debug", Debug, -2, kAdmin | kNoScript | kLoading | kStale | kProtected, kNoKeys,
          {"subcommand [arg...]", "1.0.0", "Depends on subcommand.",
           "Helps to test the server and client libraries."},
-         {.special = Special::kRecovery}),
+         {.special = Special::kDebug, .for_recovery = true}),
 };
 
 }  // namespace

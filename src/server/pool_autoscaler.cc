@@ -1,7 +1,12 @@
 #include "server/pool_autoscaler.h"
 
+#include <spdlog/fmt/fmt.h>
+
 #include <algorithm>
 #include <chrono>
+#include <cmath>
+#include <deque>
+#include <string>
 
 #include "base/log.h"
 
@@ -12,13 +17,97 @@ void ToGain(const config::Value& percent, double* gain) {
   *gain = static_cast<double>(percent.number) / 100;
 }
 
+void AddPoolSizeStats(const metrics::Value& wanted, const metrics::Value& alive,
+                      const metrics::Value& min, const metrics::Value& max, uint64_t alive_ns,
+                      const metrics::Rows& rows) {
+  rows.Gauge("threads", {"kiwi_runtime_threads", "Number of threads that the pool aims for."},
+             wanted);
+  rows.Gauge("threads_alive", {"kiwi_runtime_threads_alive", "Running threads."}, alive);
+  rows.Gauge("threads_min", {"kiwi_runtime_threads_min", "Configured minimum of threads."}, min);
+  rows.Gauge("threads_max",
+             {"kiwi_runtime_threads_max",
+              "Configured maximum of threads, limited by the processor's cores."},
+             max);
+  rows.Counter("thread_seconds",
+               {"kiwi_runtime_thread_seconds_total", "Total lifetime of all threads of a pool."},
+               static_cast<double>(alive_ns) / 1e9);
+}
+
+void AddGrowthStats(const runtime::PoolScaler& pool, int64_t now_ms, const metrics::Rows& rows) {
+  const runtime::ResizeTotals& totals = pool.totals();
+  rows.Counter("grown", {"kiwi_runtime_growths_total", "Times that a pool grew."}, totals.grown);
+  rows.Counter(
+      "shrunk",
+      {"kiwi_runtime_shrinks_total", "Times that a pool shrank, including reverted growths."},
+      totals.shrunk);
+  rows.Counter("failed_growths",
+               {"kiwi_runtime_failed_growths_total",
+                "Failed growths: reverted because throughput did not rise."},
+               totals.failed_growths);
+  rows.Gauge("cooldown_ms",
+             {"kiwi_runtime_growth_cooldown_seconds",
+              "Time until a pool may grow again after failed growths.", metrics::kFromMs},
+             std::max<int64_t>(0, pool.cooldown_until_ms() - now_ms));
+}
+
+void AddResizeStats(const std::deque<runtime::ResizeRecord>& resizes, int64_t now_ms,
+                    const metrics::Rows& rows) {
+  rows.Gauges({"kiwi_runtime_last_resize_commands_per_second",
+               "Throughput before and after the last evaluated resize."},
+              [&](metrics::Samples& samples) {
+                const auto last =
+                    std::find_if(resizes.rbegin(), resizes.rend(),
+                                 [](const auto& resize) { return resize.throughput_after >= 0; });
+                if (last == resizes.rend()) return;
+                samples.Add({{"when", "before"}}, last->throughput_before);
+                samples.Add({{"when", "after"}}, last->throughput_after);
+              });
+  rows.Gauges({"kiwi_runtime_last_reaction_seconds",
+               "Time from crossing the growth threshold to the last growth.", metrics::kFromMs},
+              [&](metrics::Samples& samples) {
+                const auto last =
+                    std::find_if(resizes.rbegin(), resizes.rend(),
+                                 [](const auto& resize) { return resize.reaction_ms > 0; });
+                if (last != resizes.rend()) samples.Add({}, last->reaction_ms);
+              });
+  // The newest resize gets the number 0.
+  constexpr size_t kResizesShown = 4;
+  for (size_t i = 0; i < std::min(kResizesShown, resizes.size()); ++i) {
+    const runtime::ResizeRecord& resize = resizes[resizes.size() - 1 - i];
+    std::string text = fmt::format(
+        "ms_ago={},from={},to={},cause={},ops_before={}", now_ms - resize.at_ms, resize.from,
+        resize.to, runtime::ResizeCauseName(resize.cause), std::llround(resize.throughput_before));
+    if (resize.throughput_after >= 0)
+      text += ",ops_after=" + std::to_string(std::llround(resize.throughput_after));
+    if (resize.reaction_ms > 0) text += ",reaction_ms=" + std::to_string(resize.reaction_ms);
+    rows.Field("resize_" + std::to_string(i), text);
+  }
+}
+
+void AddChannelStats(const runtime::PriorityChannel& channel, const metrics::Rows& rows) {
+  const runtime::ChannelStats totals = channel.stats();
+  for (size_t i = 0; i < runtime::kPriorityCount; ++i) {
+    const auto priority = static_cast<runtime::Priority>(i);
+    const std::string name(runtime::PriorityName(priority));
+    const metrics::Rows level = rows.With("priority", name);
+    level.Gauge("queue_" + name, {"kiwi_queue_batches", "Batches waiting in the channel."},
+                channel.depth(priority));
+    level.Counter("requests_" + name, {"kiwi_queue_taken_total", "Batches taken from the channel."},
+                  totals.popped[i]);
+    level.Counter(
+        "refused_" + name,
+        {"kiwi_queue_refused_total",
+         "Batches that had to wait because their priority's part of the channel was full."},
+        totals.refused[i]);
+  }
+}
+
 }  // namespace
 
-PoolAutoscaler::PoolAutoscaler(const AutoscalerOptions& options)
-    : options_(options), scaler_(options.scaler) {}
+PoolAutoscaler::PoolAutoscaler(const AutoscalerOptions& options, const Sources& sources)
+    : sources_(sources), options_(options), scaler_(options.scaler) {}
 
-Status PoolAutoscaler::Start(const Sources& sources) {
-  sources_ = sources;
+Status PoolAutoscaler::Start() {
   return thread_.StartLoop("kiwi-scaler", [this] { Run(); });
 }
 
@@ -34,21 +123,54 @@ AutoscalerOptions PoolAutoscaler::options() const {
   return options_;
 }
 
-AutoscalerStatus PoolAutoscaler::status() const {
+void PoolAutoscaler::AddStats(metrics::Report& out) const {
+  const metrics::Rows rows(out, metrics::kInfoRuntime | metrics::kPageRuntime);
+  if (!rows) return;
+  const net::LoopPoolStats loops = sources_.loops->stats();
+  const runtime::WorkerPoolStats workers = sources_.workers->stats();
   MutexLock lock(mu_);
-  AutoscalerStatus s;
-  s.options = options_;
-  s.seen = seen_;
-  s.decided = decided_;
-  s.network_resizes = scaler_.network().history();
-  s.storage_resizes = scaler_.storage().history();
-  s.network_totals = scaler_.network().totals();
-  s.storage_totals = scaler_.storage().totals();
-  s.network_cooldown_ms =
-      std::max<int64_t>(0, scaler_.network().cooldown_until_ms() - seen_.now_ms);
-  s.storage_cooldown_ms =
-      std::max<int64_t>(0, scaler_.storage().cooldown_until_ms() - seen_.now_ms);
-  return s;
+  const runtime::ScalerOptions& bounds = options_.scaler;
+  constexpr metrics::Metric kPressure = {
+      "kiwi_runtime_pressure_seconds",
+      "Load measure that resizes a pool: event-loop delay (network) or response time (storage).",
+      metrics::kFromUs};
+  rows.Field("scaling", options_.enabled ? "yes" : "no");
+
+  const metrics::Rows network = rows.With("runtime", "network", "network_");
+  AddPoolSizeStats(loops.wanted, loops.alive, bounds.network.min, bounds.network.max,
+                   loops.alive_loop_ns, network);
+  rows.Counter("network_moves",
+               {"kiwi_runtime_connection_moves_total",
+                "Connections that were asked to move to another event loop."},
+               loops.moves_asked);
+  network.Gauge("delay_us", kPressure, seen_.loop_delay_us);
+  AddGrowthStats(scaler_.network(), seen_.now_ms, network);
+
+  const metrics::Rows storage = rows.With("runtime", "storage", "storage_");
+  AddPoolSizeStats(workers.wanted, workers.alive, bounds.storage.min, bounds.storage.max,
+                   workers.alive_thread_ns, storage);
+  storage.Gauge("threads_busy", {"kiwi_runtime_threads_busy", "Threads that are running a task."},
+                workers.busy);
+  storage.Counter("tasks_run", {"kiwi_runtime_tasks_total", "Tasks run by the threads of a pool."},
+                  workers.tasks_run);
+  storage.Counter("tasks_run_by_reserve",
+                  {"kiwi_runtime_reserve_tasks_total",
+                   "Tasks run by the reserve worker, which only takes critical and high priority."},
+                  workers.reserve_tasks);
+  storage.Gauge("response_us", kPressure, seen_.response_us);
+  AddGrowthStats(scaler_.storage(), seen_.now_ms, storage);
+
+  rows.Gauge("scaling_storage_first",
+             {"kiwi_runtime_storage_first",
+              "1 while the network pool waits for the storage pool to grow first."},
+             decided_.storage_first);
+  rows.Gauge("scaling_backpressure_pause",
+             {"kiwi_runtime_backpressure_pause",
+              "1 while backpressure keeps the network pool from growing."},
+             decided_.backpressure_pause);
+  AddResizeStats(scaler_.network().history(), seen_.now_ms, network);
+  AddResizeStats(scaler_.storage().history(), seen_.now_ms, storage);
+  AddChannelStats(*sources_.channel, rows);
 }
 
 void PoolAutoscaler::Run() {
@@ -80,7 +202,7 @@ runtime::Observation PoolAutoscaler::Observe() {
   if (response_us < 0) response_us = sources_.dispatcher->under_way() > 0 ? responded_us_ : 0;
   responded_us_ = response_us;
   o.storage_threads = sources_.workers->size();
-  // Tasks that a loop executes inline do not wait for a worker.
+  // With inline execution, count only the tasks that need a worker, because the net loops run the others.
   o.storage_queued = sources_.dispatcher->inline_execution() ? sources_.channel->worker_only_depth()
                                                              : sources_.channel->total_depth();
   // No task finishes while the disk stalls or all workers run long commands. The duration of that stall

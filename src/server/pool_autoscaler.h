@@ -4,12 +4,12 @@
 
 #include <array>
 #include <cstdint>
-#include <deque>
 
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/thread.h"
 #include "config/option.h"
+#include "metrics/report.h"
 #include "net/loop_pool.h"
 #include "raft/node/node.h"
 #include "request/dispatcher.h"
@@ -29,23 +29,10 @@ config::Rows AutoscalerRows(AutoscalerOptions& o);
 // Caps the event loops at the number of cores. Copies the timing options from the network pool to the storage pool.
 AutoscalerOptions CompleteAutoscalerOptions(AutoscalerOptions options);
 
-// The autoscaler's latest observations and decisions.
-struct AutoscalerStatus {
-  AutoscalerOptions options;
-  runtime::Observation seen;
-  runtime::ScalerDecision decided;
-  std::deque<runtime::ResizeRecord> network_resizes;  // Oldest first.
-  std::deque<runtime::ResizeRecord> storage_resizes;
-  runtime::ResizeTotals network_totals;
-  runtime::ResizeTotals storage_totals;
-  int64_t network_cooldown_ms = 0;  // The remaining pause after a failed growth.
-  int64_t storage_cooldown_ms = 0;
-};
-
 // Thread-safe.
 class PoolAutoscaler {
  public:
-  // The pointers must be valid from Start to Stop.
+  // The objects must outlive the autoscaler. The constructor does not use them.
   struct Sources {
     net::LoopPool* loops = nullptr;
     runtime::WorkerPool* workers = nullptr;
@@ -57,15 +44,16 @@ class PoolAutoscaler {
     Clock* clock = nullptr;
   };
 
-  explicit PoolAutoscaler(const AutoscalerOptions& options);
+  PoolAutoscaler(const AutoscalerOptions& options, const Sources& sources);
 
-  // The pools must be running, at their minimum size or above.
-  Status Start(const Sources& sources);
+  // Starts the autoscaler's thread. The pools must be running, at their minimum size or above.
+  Status Start();
   void Stop() { thread_.Stop(); }
-  // Bounds take effect at once.
+  // Replaces the options. New minimum and maximum pool sizes take effect at once.
   void SetOptions(const AutoscalerOptions& options);
   AutoscalerOptions options() const;
-  AutoscalerStatus status() const;
+  // Adds the statistics of both pools and of the channel between them.
+  void AddStats(metrics::Report& out) const;
 
  private:
   void Run();
@@ -73,7 +61,7 @@ class PoolAutoscaler {
   runtime::ScalerDecision Decide() KIWI_REQUIRES(mu_);
   void Resize(const runtime::ScalerDecision& decision);
 
-  Sources sources_;  // Constant after Start.
+  const Sources sources_;
 
   mutable Mutex mu_;
   AutoscalerOptions options_ KIWI_GUARDED_BY(mu_);

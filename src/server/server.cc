@@ -21,7 +21,8 @@ bool HasOtherVoters(Components& parts) {
   return parts.engine->node().membership().voters.size() > 1;
 }
 
-// Returns false while clients should wait in the backlog: just before a restart, or briefly until the shard's check-in.
+// Returns false while clients should wait in the listen backlog instead of getting errors: just before a restart, and
+// for the first seconds while the shard is still being confirmed as up to date.
 bool AcceptsClients(Components& parts, int64_t started_ns) {
   const bool awaits_check_in =
       !parts.client_gate.checked_in() && parts.client_gate.state() == identity::State::kWaiting &&
@@ -39,7 +40,7 @@ void AwaitQuiet(Components& parts, int64_t deadline_ns) {
     std::this_thread::sleep_for(kQuietPeriod);
     if (parts.stats.SinceStart(request::Counter::kInputBytes) == received) break;
   }
-  // The balancer may have handed the lead back meanwhile.
+  // Step down again, because the balancer may have made this node the leader meanwhile.
   parts.engine->node().handover().StepDown(parts.options.step_down_timeout_ms);
 }
 
@@ -66,7 +67,8 @@ void Server::FollowUsers() {
   parts_.users.SetOnChanged([this](const acl::AclUser& user, const acl::AclUser* now) {
     parts_.pubsub.OnUserChanged();
     const int64_t now_ms = parts_.clock->MonotonicNs() / 1'000'000;
-    // Close the changed user's unconfirmed logins: a subscriber sends no further command that would recheck them.
+    // Close the changed user's connections whose login was not yet checked against current users. A subscriber sends no
+    // further command that would trigger the check.
     if (now != nullptr && now->digest != user.digest && !now->open()) {
       const auto confirmed = [](uint64_t, const connection::ClientRecord& client) {
         return !client.Has(connection::ClientRecord::kUnconfirmedAccess);
@@ -107,7 +109,7 @@ Status Server::StartComponents() {
 
   net::Loop& first = parts_.loops.Prepare();
   parts_.cron.Attach(first);
-  // Bind first, so that a port in use fails before the replay. Accepting starts with the loops.
+  // Bind the ports first, so that a port in use fails before the log is replayed. Accepting starts with the loops.
   KIWI_RETURN_IF_ERROR(parts_.acceptor.Listen(
       &first, parts_.options.acceptor.listener, parts_.options.ports,
       [this, since_ns = int64_t{0}]() mutable {
@@ -120,8 +122,8 @@ Status Server::StartComponents() {
   if (parts_.workers.alive() == 0) {
     return {StatusCode::kUnavailable, "cannot start any worker thread (see ulimit -u)"};
   }
-  KIWI_RETURN_IF_ERROR(parts_.cluster_config.PresumeNewestUsers());
-  // Without a running exporter, the replay would write log lines about each sampled request.
+  KIWI_RETURN_IF_ERROR(parts_.cluster_config.Prepare());
+  // Start the span exporter before the log is replayed, or the replay would write log lines for each sampled request.
   KIWI_RETURN_IF_ERROR(parts_.span_exporter.Start(parts_.options.engine.node.core.id));
   KIWI_RETURN_IF_ERROR(parts_.engine->node().Start());
   if (parts_.path.admission.lacks_shard_options()) {
@@ -141,14 +143,7 @@ Status Server::StartComponents() {
   KIWI_RETURN_IF_ERROR(
       parts_.monitoring.metrics.Start());  // Metrics are up before the first reply.
   KIWI_RETURN_IF_ERROR(parts_.loops.Start(pools.network.min));
-  return parts_.autoscaler.Start({.loops = &parts_.loops,
-                                  .workers = &parts_.workers,
-                                  .channel = &parts_.channel,
-                                  .stats = &parts_.stats,
-                                  .backpressure = &parts_.backpressure,
-                                  .dispatcher = &parts_.dispatcher,
-                                  .node = &parts_.engine->node(),
-                                  .clock = parts_.clock});
+  return parts_.autoscaler.Start();
 }
 
 void Server::Stop() {

@@ -1,14 +1,11 @@
-// Lists the statistics of all features, and adds those of the server itself: the process, its ports
-// and its thread pools.
+// Lists the statistics of all features, and adds those of the process and its ports.
 #include <spdlog/fmt/fmt.h>
 #include <spdlog/fmt/ranges.h>
 #include <sys/resource.h>
 #include <sys/utsname.h>
 #include <unistd.h>
 
-#include <algorithm>
 #include <array>
-#include <cmath>
 #include <map>
 #include <string>
 #include <vector>
@@ -25,7 +22,7 @@ namespace kiwi::server {
 namespace {
 
 #ifdef __clang__
-constexpr std::string_view kGccVersion = "0.0.0";  // As in Redis.
+constexpr std::string_view kGccVersion = "0.0.0";  // Redis reports this without GCC.
 #else
 constexpr std::string_view kGccVersion = __VERSION__;
 #endif
@@ -115,36 +112,11 @@ void AddCpuStats(metrics::Report& out) {
   rows.Field("used_cpu_user_children", seconds(children.ru_utime));
 }
 
-void AddTlsStats(Components& parts, metrics::Report& out) {
-  const metrics::Rows rows(out, metrics::kInfoTls | metrics::kPageRuntime);
-  if (!rows) return;
-  rows.Counter({"kiwi_tls_failed_handshakes_total",
+void AddSocketStats(Components& parts, metrics::Report& out) {
+  metrics::Rows(out, metrics::kPageRuntime)
+      .Counter({"kiwi_tls_failed_handshakes_total",
                 "TLS handshakes of clients that failed or took too long."},
                parts.acceptor.failed_handshakes());
-  rows.Gauge({"kiwi_tls_reload_failed",
-              "1 while the certificate files cannot be loaded, so that older ones stay in use."},
-             parts.options.tls->reload_failed());
-  const std::shared_ptr<const tls::Context> context = parts.options.tls->current()->context;
-  const std::vector<tls::Expiry> expiries =
-      context != nullptr ? context->expiries() : std::vector<tls::Expiry>();
-  rows.Gauges(
-      {"kiwi_tls_certificate_expiry_time_seconds",
-       "Time at which the server, client or ca certificate in use expires, in seconds since 1970."},
-      [&](metrics::Samples& samples) {
-        for (const tls::Expiry& expiry : expiries)
-          samples.Add({{"certificate", expiry.certificate}}, expiry.unix_s);
-      });
-  const int64_t now_s = parts.engine->node().running_clock().UnixUs() / 1'000'000;
-  for (const std::string use : {"server", "client", "ca"}) {
-    const auto found = std::ranges::find(expiries, use, &tls::Expiry::certificate);
-    const bool loaded = found != expiries.end();
-    rows.Field("tls_" + use + "_cert_serial", loaded ? found->serial : "none");
-    rows.Field("tls_" + use + "_cert_expires_in_seconds",
-               loaded ? std::max<int64_t>(found->unix_s - now_s, 0) : 0);
-  }
-}
-
-void AddSocketStats(Components& parts, metrics::Report& out) {
   metrics::Rows(out, metrics::kInfoClients | metrics::kPageRuntime)
       .Gauge("maxclients", {"kiwi_clients_max", "Maximum number of connected clients."},
              parts.acceptor.max_clients());
@@ -163,140 +135,6 @@ void AddSocketStats(Components& parts, metrics::Report& out) {
   output.Resettable("total_writes_processed", kCalls, totals.flushes);
   rows.Zeros({"latest_fork_usec", "total_forks", "io_threaded_reads_processed",
               "io_threaded_writes_processed", "reply_buffer_shrinks", "reply_buffer_expands"});
-}
-
-// --- the thread pools ---
-
-void AddPoolSizeStats(const metrics::Value& wanted, const metrics::Value& alive,
-                      const metrics::Value& min, const metrics::Value& max, uint64_t alive_ns,
-                      const metrics::Rows& rows) {
-  rows.Gauge("threads", {"kiwi_runtime_threads", "Number of threads that the pool aims for."},
-             wanted);
-  rows.Gauge("threads_alive", {"kiwi_runtime_threads_alive", "Running threads."}, alive);
-  rows.Gauge("threads_min", {"kiwi_runtime_threads_min", "Configured minimum of threads."}, min);
-  rows.Gauge("threads_max",
-             {"kiwi_runtime_threads_max",
-              "Configured maximum of threads, limited by the processor's cores."},
-             max);
-  rows.Counter("thread_seconds",
-               {"kiwi_runtime_thread_seconds_total", "Total lifetime of all threads of a pool."},
-               static_cast<double>(alive_ns) / 1e9);
-}
-
-void AddGrowthStats(const runtime::ResizeTotals& totals, int64_t cooldown_ms,
-                    const metrics::Rows& rows) {
-  rows.Counter("grown", {"kiwi_runtime_growths_total", "Times that a pool grew."}, totals.grown);
-  rows.Counter(
-      "shrunk",
-      {"kiwi_runtime_shrinks_total", "Times that a pool shrank, including reverted growths."},
-      totals.shrunk);
-  rows.Counter("failed_growths",
-               {"kiwi_runtime_failed_growths_total",
-                "Failed growths: reverted because throughput did not rise."},
-               totals.failed_growths);
-  rows.Gauge("cooldown_ms",
-             {"kiwi_runtime_growth_cooldown_seconds",
-              "Time until a pool may grow again after failed growths.", metrics::kFromMs},
-             cooldown_ms);
-}
-
-void AddResizeStats(const std::deque<runtime::ResizeRecord>& resizes, int64_t now_ms,
-                    const metrics::Rows& rows) {
-  rows.Gauges({"kiwi_runtime_last_resize_commands_per_second",
-               "Throughput before and after the last evaluated resize."},
-              [&](metrics::Samples& samples) {
-                const auto last =
-                    std::find_if(resizes.rbegin(), resizes.rend(),
-                                 [](const auto& resize) { return resize.throughput_after >= 0; });
-                if (last == resizes.rend()) return;
-                samples.Add({{"when", "before"}}, last->throughput_before);
-                samples.Add({{"when", "after"}}, last->throughput_after);
-              });
-  rows.Gauges({"kiwi_runtime_last_reaction_seconds",
-               "Time from crossing the growth threshold to the last growth.", metrics::kFromMs},
-              [&](metrics::Samples& samples) {
-                const auto last =
-                    std::find_if(resizes.rbegin(), resizes.rend(),
-                                 [](const auto& resize) { return resize.reaction_ms > 0; });
-                if (last != resizes.rend()) samples.Add({}, last->reaction_ms);
-              });
-  // The newest resize gets the number 0.
-  constexpr size_t kResizesShown = 4;
-  for (size_t i = 0; i < std::min(kResizesShown, resizes.size()); ++i) {
-    const runtime::ResizeRecord& resize = resizes[resizes.size() - 1 - i];
-    std::string text = fmt::format(
-        "ms_ago={},from={},to={},cause={},ops_before={}", now_ms - resize.at_ms, resize.from,
-        resize.to, runtime::ResizeCauseName(resize.cause), std::llround(resize.throughput_before));
-    if (resize.throughput_after >= 0)
-      text += ",ops_after=" + std::to_string(std::llround(resize.throughput_after));
-    if (resize.reaction_ms > 0) text += ",reaction_ms=" + std::to_string(resize.reaction_ms);
-    rows.Field("resize_" + std::to_string(i), text);
-  }
-}
-
-void AddPoolStats(Components& parts, const metrics::Rows& rows) {
-  const AutoscalerStatus scaling = parts.autoscaler.status();
-  const runtime::ScalerOptions& bounds = scaling.options.scaler;
-  constexpr metrics::Metric kPressure = {
-      "kiwi_runtime_pressure_seconds",
-      "Load measure that resizes a pool: event-loop delay (network) or response time (storage).",
-      metrics::kFromUs};
-  rows.Field("scaling", scaling.options.enabled ? "yes" : "no");
-
-  const net::LoopPoolStats loops = parts.loops.stats();
-  const metrics::Rows network = rows.With("runtime", "network", "network_");
-  AddPoolSizeStats(loops.wanted, loops.alive, bounds.network.min, bounds.network.max,
-                   loops.alive_loop_ns, network);
-  rows.Counter("network_moves",
-               {"kiwi_runtime_connection_moves_total",
-                "Connections that were asked to move to another event loop."},
-               loops.moves_asked);
-  network.Gauge("delay_us", kPressure, scaling.seen.loop_delay_us);
-  AddGrowthStats(scaling.network_totals, scaling.network_cooldown_ms, network);
-
-  const runtime::WorkerPoolStats workers = parts.workers.stats();
-  const metrics::Rows storage = rows.With("runtime", "storage", "storage_");
-  AddPoolSizeStats(workers.wanted, workers.alive, bounds.storage.min, bounds.storage.max,
-                   workers.alive_thread_ns, storage);
-  storage.Gauge("threads_busy", {"kiwi_runtime_threads_busy", "Threads that are running a task."},
-                workers.busy);
-  storage.Counter("tasks_run", {"kiwi_runtime_tasks_total", "Tasks run by the threads of a pool."},
-                  workers.tasks_run);
-  storage.Counter("tasks_run_by_reserve",
-                  {"kiwi_runtime_reserve_tasks_total",
-                   "Tasks run by the reserve worker, which only takes critical and high priority."},
-                  workers.reserve_tasks);
-  storage.Gauge("response_us", kPressure, scaling.seen.response_us);
-  AddGrowthStats(scaling.storage_totals, scaling.storage_cooldown_ms, storage);
-
-  rows.Gauge("scaling_storage_first",
-             {"kiwi_runtime_storage_first",
-              "1 while the network pool waits for the storage pool to grow first."},
-             scaling.decided.storage_first);
-  rows.Gauge("scaling_backpressure_pause",
-             {"kiwi_runtime_backpressure_pause",
-              "1 while backpressure keeps the network pool from growing."},
-             scaling.decided.backpressure_pause);
-  AddResizeStats(scaling.network_resizes, scaling.seen.now_ms, network);
-  AddResizeStats(scaling.storage_resizes, scaling.seen.now_ms, storage);
-}
-
-void AddChannelStats(const runtime::PriorityChannel& channel, const metrics::Rows& rows) {
-  const runtime::ChannelStats totals = channel.stats();
-  for (size_t i = 0; i < runtime::kPriorityCount; ++i) {
-    const auto priority = static_cast<runtime::Priority>(i);
-    const std::string name(runtime::PriorityName(priority));
-    const metrics::Rows level = rows.With("priority", name);
-    level.Gauge("queue_" + name, {"kiwi_queue_batches", "Batches waiting in the channel."},
-                channel.depth(priority));
-    level.Counter("requests_" + name, {"kiwi_queue_taken_total", "Batches taken from the channel."},
-                  totals.popped[i]);
-    level.Counter(
-        "refused_" + name,
-        {"kiwi_queue_refused_total",
-         "Batches that had to wait because their priority's part of the channel was full."},
-        totals.refused[i]);
-  }
 }
 
 // --- settings and faults ---
@@ -349,11 +187,8 @@ void AddSettingsStats(Components& parts, metrics::Report& out) {
 void Components::AddStats(metrics::Report& out) {
   AddProcessStats(*this, out);
   AddCpuStats(out);
-  AddTlsStats(*this, out);
-  if (const metrics::Rows rows(out, metrics::kInfoRuntime | metrics::kPageRuntime); rows) {
-    AddPoolStats(*this, rows);
-    AddChannelStats(channel, rows);
-  }
+  options.tls->AddStats(engine->node().running_clock().UnixUs() / 1'000'000, out);
+  autoscaler.AddStats(out);
   monitoring.memory.AddStats(out);
   registry.AddStats(out);
   path.AddStats(loops, out);

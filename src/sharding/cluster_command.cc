@@ -1,5 +1,6 @@
 // CLUSTER and related commands: each Raft cluster looks like one shard of a Redis Cluster. The topology follows from
-// the Raft memberships and the directory of shards, so subcommands that would change it name their replacement.
+// the Raft memberships and the directory of shards, so subcommands that would change it fail with an error that names
+// the Kiwi command to use.
 
 #include <algorithm>
 #include <cstdint>
@@ -35,9 +36,9 @@ namespace {
 
 constexpr std::string_view kClusterDisabled = "ERR This instance has cluster support disabled";
 
-// Returns false after writing an error, unless cluster-enabled is set.
+// Returns true if cluster-enabled is set. Otherwise replies with an error and returns false.
 bool Enabled(Context& ctx) {
-  // An applied script has no server, so it uses the mode of the node that admitted it.
+  // A script that runs from the log has no ctx.server, so it uses the mode of the node that accepted it.
   if (ctx.server == nullptr ? ctx.script->admission.cluster_mode : ctx.server->cluster_enabled)
     return true;
   ctx.reply.Error(kClusterDisabled);
@@ -153,8 +154,8 @@ bool ParseClusterScanOptions(Context& ctx, ClusterScanOptions* options) {
   return ParseScanOptions(without_slot, 0, Scanned::kKeys, &options->scan);
 }
 
-// Collects one page of keys of the wanted type, and returns the next cursor. The page ends before the
-// first slot that is hidden here, and after `last_slot` at the latest.
+// Collects one page of keys of the wanted type, and returns the next cursor. The page ends before the first slot that
+// this shard does not own, and after `last_slot` at the latest.
 ClusterCursor ReadClusterPage(Context& ctx, const ScanOptions& options, ClusterCursor cursor,
                               uint32_t last_slot, std::vector<std::string_view>* keys) {
   const size_t count = std::min(options.count, kMaxStepsAtOnce);
@@ -277,7 +278,7 @@ std::span<const SlotMetric> AvailableMetrics(const TrafficTable& traffic) {
   return traffic.empty() ? all.first(kMetricsWithoutTraffic) : all;
 }
 
-// Returns the owned slots from `first` to `last`, in ascending order.
+// Returns the usage of each slot from `first` to `last` that this shard owns, in ascending order.
 std::vector<SlotUsage> MeasureSlots(Context& ctx, const TrafficTable& traffic, uint16_t first,
                                     uint16_t last) {
   std::vector<SlotUsage> usages;
@@ -426,7 +427,7 @@ Result<shard::ShardId> TakeTarget(const shard::ShardState& state, Args* args) {
   return BadArgument("Unknown node name: " + name);
 }
 
-// Checks all requests before it queues the first one.
+// Parses the arguments of CLUSTER MIGRATESLOTS, and queues the migrations once all of them have passed the checks.
 Status BeginMigrations(shard::Migrator& migrations, Args args) {
   const std::shared_ptr<const shard::ShardState> state = migrations.state();
   std::vector<Migration> wanted;
@@ -461,7 +462,7 @@ void WriteMigration(const shard::Migrator& migrations, const shard::ShardState& 
                     const Migration& migration, protocol::ReplyWriter& reply) {
   const std::string identity =
       std::to_string(migration.source) + "/" + std::to_string(migration.number);
-  // The last two figures are 0, because Kiwi neither forks nor streams commands.
+  // cow_size and remaining_repl_size are 0, because Kiwi neither forks nor keeps a replication stream for a migration.
   ReplyMap(reply, {{"name", Sha1Hex(identity)},
                    {"operation", migration.source == state.id ? "EXPORT" : "IMPORT"},
                    {"slot_ranges", migration.slots.ToString()},
@@ -514,7 +515,7 @@ void Slots(Context& ctx) {
   if (Enabled(ctx)) WriteClusterSlots(TopologyFor(ctx), ctx.reply);
 }
 
-// The reply names both ports of each node.
+// CLUSTER SHARDS lists both the plain and the TLS port of each node, so it ignores whether this client uses TLS.
 void ClusterShards(Context& ctx) {
   if (Enabled(ctx)) WriteClusterShards(TopologyFor(ctx, /*tls=*/false), ctx.reply);
 }
@@ -578,8 +579,8 @@ void KeySlotOf(Context& ctx) {
   if (Enabled(ctx)) ctx.reply.Integer(KeySlot(ctx.args[2]));
 }
 
-// Calls `read` with database 0 while the stripe of the slot is held, unless the slot is hidden. An applied
-// script holds all stripes.
+// Calls `read` with database 0 while the slot's stripe is held, unless this shard does not own the slot. A script that
+// runs from the log (no ctx.server) already holds all stripes.
 void ReadSlot(Context& ctx, uint16_t slot, FunctionRef<void(keyspace::Db&)> read) {
   const auto read_visible = [&](keyspace::Db& db) {
     if (!ctx.keyspace.slots().hides(slot)) read(db);
@@ -660,7 +661,7 @@ void ReadWrite(Context& ctx) {
   ctx.reply.Ok();
 }
 
-// Slots move atomically, so no client ever gets an ASK redirect.
+// ASKING has no effect: slots move atomically, so no client ever gets an ASK redirect.
 void Asking(Context& ctx) {
   if (Enabled(ctx)) ctx.reply.Ok();
 }
@@ -683,7 +684,8 @@ constexpr CommandSpec kClusterSubcommands[] = {
          {"node-id", "3.0.0", kPerNode, "Answers 1 if this node takes a node for failed."},
          {.tips = kVaries, .special = Special::kSlotMap}),
     Spec("countkeysinslot", CountKeysInSlot, 3, kStale | kReadsKeyspace, kNoKeys,
-         {"slot", "3.0.0", "O(1)", "Answers the number of keys in a slot."}),
+         {"slot", "3.0.0", "O(1)", "Answers the number of keys in a slot."},
+         {.determinism = Determinism::kAlways}),
     Spec("delslots", RefuseSlots, -3, kChange, kNoKeys,
          {"slot...", "3.0.0", "O(1)", "Refused: CLUSTER MIGRATESLOTS moves slots."}),
     Spec("delslotsrange", RefuseSlots, -4, kChange, kNoKeys,
@@ -698,7 +700,7 @@ constexpr CommandSpec kClusterSubcommands[] = {
     Spec("getkeysinslot", GetKeysInSlot, 4, kStale | kReadsKeyspace, kNoKeys,
          {"slot count", "3.0.0", "O(N) where N is the number of keys asked for",
           "Answers keys of a slot."},
-         {.tips = kVaries}),
+         {.tips = kVaries, .determinism = Determinism::kAlways}),
     Spec("getslotmigrations", GetSlotMigrations, 2, kChange | kNoScript, kNoKeys,
          {"", "9.0.0", "O(N) where N is the number of migrations",
           "Returns the running and the recent migrations of this shard."}),
@@ -707,7 +709,8 @@ constexpr CommandSpec kClusterSubcommands[] = {
          {"", "3.0.0", kPerNode, "Answers the state of the cluster."},
          {.tips = kVaries, .special = Special::kSlotMap}),
     Spec("keyslot", KeySlotOf, 3, kStale, kNoKeys,
-         {"name", "3.0.0", "O(N) where N is the length of the key", "Answers the slot of a key."}),
+         {"name", "3.0.0", "O(N) where N is the length of the key", "Answers the slot of a key."},
+         {.determinism = Determinism::kAlways}),
     Spec("links", Links, 2, kStale, kNoKeys,
          {"", "7.0.0", kPerNode, "Answers this node's links to the others."},
          {.tips = kVaries, .special = Special::kSlotMap}),

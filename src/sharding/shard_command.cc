@@ -44,7 +44,7 @@ shard::DirectoryService* RequireDirectory(Context& ctx) {
   return nullptr;
 }
 
-// Sends the order to the first shard, and replies with OK or the error.
+// Has shard 1 carry out the operator's request, and replies with OK or the error.
 void SubmitOrder(Context& ctx, const shard::ShardOrder& order) {
   if (shard::DirectoryService* const shards = RequireDirectory(ctx))
     ReplyShardStatus(ctx.reply, shards->Order(order).status());
@@ -247,11 +247,13 @@ void ShardStatus(Context& ctx) {
 
 constexpr CommandSpec kShardSubcommands[] = {
     Spec("add", ShardAdd, -3, kWithData, kNoKeys,
-         {"host:port...", "7.0.0", kReplicated, "Makes a shard without slots of blank nodes."}),
+         {"host:port...", "7.0.0", kReplicated, "Makes a shard without slots of blank nodes."},
+         {.audited = {2, 2, 1}}),
     Spec("balancer", ShardBalancer, 3, kWithData, kNoKeys,
          {"(ON | OFF)", "7.0.0", kReplicated, "Turns the balancer on or off."}),
     Spec("drain", ShardDrain, -3, kWithData, kNoKeys,
-         {"id [CANCEL]", "7.0.0", kReplicated, "Marks a shard that is to give up its slots."}),
+         {"id [CANCEL]", "7.0.0", kReplicated, "Marks a shard that is to give up its slots."},
+         {.audited = {2, 2, 1}}),
     Spec("dump", DumpShard, 2, kWithData, kNoKeys,
          {"", "7.0.0", kReplicated, "Returns the encoded state of this shard."}),
     Spec("health", ShardHealth, 2, kWithData, kNoKeys,
@@ -267,7 +269,8 @@ constexpr CommandSpec kShardSubcommands[] = {
           "Returns what the balancer would do, without doing it."},
          {.tips = "nondeterministic_output"}),
     Spec("remove", ShardRemove, -3, kWithData, kNoKeys,
-         {"id [FORCE]", "7.0.0", kReplicated, "Removes a shard that has no slots."}),
+         {"id [FORCE]", "7.0.0", kReplicated, "Removes a shard that has no slots."},
+         {.audited = {2, 2, 1}}),
     Spec("spare", ShardSpare, -3, kWithData, kNoKeys,
          {"(ADD host:port | REMOVE host:port | LIST)", "7.0.0", kReplicated,
           "Adds, removes or lists the nodes that may replace members."}),

@@ -218,7 +218,7 @@ constexpr CommandSpec kMemorySubcommands[] = {
     Spec("usage", Usage, -3, kReadOnly, SubcommandKey(kKeyRO),
          {"key [SAMPLES count]", "4.0.0", "O(1)",
           "Answers the bytes that a key takes with its value."},
-         {.cost = NoCost}),
+         {.determinism = Determinism::kNever, .cost = NoCost}),
 };
 
 constexpr CommandSpec kMemoryCommands[] = {

@@ -2,6 +2,7 @@
 
 #include <sys/stat.h>
 
+#include <algorithm>
 #include <utility>
 
 #include "base/log.h"
@@ -71,6 +72,31 @@ void Store::Refresh(bool always) {
 std::shared_ptr<const Setup> Store::current() const {
   MutexLock lock(mu_);
   return current_;
+}
+
+void Store::AddStats(int64_t now_s, metrics::Report& out) const {
+  const metrics::Rows rows(out, metrics::kInfoTls | metrics::kPageRuntime);
+  if (!rows) return;
+  rows.Gauge({"kiwi_tls_reload_failed",
+              "1 while the certificate files cannot be loaded, so that older ones stay in use."},
+             reload_failed());
+  const std::shared_ptr<const Context> context = current()->context;
+  const std::vector<Expiry> expiries =
+      context != nullptr ? context->expiries() : std::vector<Expiry>();
+  rows.Gauges(
+      {"kiwi_tls_certificate_expiry_time_seconds",
+       "Time at which the server, client or ca certificate in use expires, in seconds since 1970."},
+      [&](metrics::Samples& samples) {
+        for (const Expiry& expiry : expiries)
+          samples.Add({{"certificate", expiry.certificate}}, expiry.unix_s);
+      });
+  for (const std::string use : {"server", "client", "ca"}) {
+    const auto found = std::ranges::find(expiries, use, &Expiry::certificate);
+    const bool loaded = found != expiries.end();
+    rows.Field("tls_" + use + "_cert_serial", loaded ? found->serial : "none");
+    rows.Field("tls_" + use + "_cert_expires_in_seconds",
+               loaded ? std::max<int64_t>(found->unix_s - now_s, 0) : 0);
+  }
 }
 
 config::Rows StoreRows(StoreOptions& o) {

@@ -10,6 +10,7 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "config/option.h"
+#include "metrics/report.h"
 #include "tls/context.h"
 #include "tls/session.h"
 
@@ -22,7 +23,7 @@ struct Policy {
   bool migrate = false;           // MIGRATE connects with TLS.
   bool between_nodes = false;     // This node connects to others with TLS, and demands it of them.
   bool nodes_may_differ = false;  // Other nodes may connect with or without TLS.
-  // A certificate with one of these names belongs to a node. If empty, raft.secret decides alone.
+  // A certificate with one of these names identifies a cluster node. If empty, raft.secret alone identifies nodes.
   std::vector<std::string> node_names = {};
   int64_t handshake_timeout_ms = 10'000;
 };
@@ -55,6 +56,8 @@ class Store {
   std::shared_ptr<const Setup> current() const KIWI_EXCLUDES(mu_);
   // Returns true if the latest reload failed.
   bool reload_failed() const { return reload_failed_; }
+  // `now_s` is the Unix time, for the certificates' remaining lifetimes.
+  void AddStats(int64_t now_s, metrics::Report& out) const KIWI_EXCLUDES(mu_);
 
  private:
   Status Load(const ContextOptions& options, const Policy& policy) KIWI_REQUIRES(load_mu_);

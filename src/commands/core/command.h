@@ -47,8 +47,9 @@ enum Flag : uint32_t {
   kAllowBusy = 1u << 20,
   kMovableKeys = 1u << 21,
   // The remaining flags are Kiwi's own, and COMMAND does not show them.
-  kLogged = 1u << 22,  // A write that Redis does not flag as one. The table adds kWrite.
-  // Runs a script: as a read first, and again as a write if it turns out to be one (script_call.h).
+  // A write that Redis does not flag as one, such as SCRIPT LOAD. CommandTable::Find returns it with kWrite added.
+  kLogged = 1u << 22,
+  // Runs a script: first as a read, and again through the log if the script tries to write (script_call.h).
   kScript = 1u << 23,
   kAllStripes = 1u << 24,
   kTransaction = 1u << 25,  // The session runs it: MULTI, EXEC, DISCARD, WATCH, UNWATCH.
@@ -155,8 +156,8 @@ struct KeySpec {
 
 using Args = std::span<const std::string_view>;  // args[0] is the command's name as sent.
 
-class SessionView;    // commands/core/session_view.h: the connection, as far as commands may see it
-struct ServerView;    // commands/core/server_view.h: the server
+class SessionView;    // commands/core/session_view.h
+struct ServerView;    // commands/core/server_view.h
 class DeferredReply;  // commands/core/deferred_reply.h
 class Budget;         // commands/core/budget.h
 struct Cost;          // commands/core/budget.h
@@ -173,8 +174,8 @@ struct Context {
   ServerView* server = nullptr;       // Null for writes.
   DeferredReply* deferred = nullptr;  // Null if nothing may be deferred.
   ScriptRun* script = nullptr;        // Set for kScript, and for the commands that a script calls.
-  // Set for the writes of a transaction and for all commands of a script. A read that has a budget
-  // never defers its reply.
+  // Set for the writes of a transaction and for all commands of a script, and otherwise null. Reads that have a
+  // budget never defer their reply.
   Budget* budget = nullptr;
 
   int64_t now_ms() const {
@@ -199,8 +200,8 @@ bool WithoutKey(Context& ctx) {
   kHandler(ctx);
   return true;
 }
-// Appends the positions of the keys. Appends kUnnamedKeys as well if the call reads keys that no
-// argument names, which locks all stripes. Returns false if the arguments are malformed.
+// Appends the positions of the keys, and kUnnamedKeys if the call also reads keys that no argument names. Such a call
+// locks all stripes. Returns false if the arguments are malformed.
 using KeyFinder = bool (*)(Args args, std::vector<int>* positions);
 inline constexpr int kUnnamedKeys = -1;
 
@@ -209,7 +210,7 @@ bool FindNumberedKeys(Args args, std::vector<int>* positions);
 // Finds the keys after a key count that is the second argument.
 bool FindNumberedKeysAfterFirst(Args args, std::vector<int>* positions);
 
-// A CommandSpec::find_databases for fixed positions.
+// Implements CommandSpec::find_databases for a command whose database arguments are always at kPositions.
 template <int... kPositions>
 void DatabasesAt(Args /*args*/, std::vector<int>* positions) {
   (positions->push_back(kPositions), ...);
@@ -238,11 +239,10 @@ enum class Special : uint8_t {
   kWatch,
   kUnwatch,
   kSelect,       // Changes the database of the later commands of a transaction.
-  kEndsBatch,    // Later requests go into another batch.
   kLeavesMulti,  // Runs at once, even inside MULTI: QUIT, RESET.
   kPublish,      // Waits for the connection's earlier writes, as a read does.
   kSubscribe,    // Replies with messages, which CLIENT REPLY does not suppress.
-  kSync,         // Replies with a file, in portions.
+  kSync,         // Replies with an RDB file, in portions.
   kMigrate,      // Runs on the receiving node, and proposes its own writes.
   kOnce,         // Wraps another command, whose rules apply too (once_call.h).
   kTouch,        // Notes an access to its keys, even with CLIENT NO-TOUCH.
@@ -250,17 +250,30 @@ enum class Special : uint8_t {
   kAuth,         // Always carries a password.
   kHello,        // May carry a password.
   kTracking,     // Subscribes the connection to the names of changed keys.
-  kRecovery,     // Needed by an operator on a member that has no majority.
   kSlotMap,      // Tells cluster clients which nodes serve the slots.
   kFault,        // Controls injected faults, so it never waits for another node.
+  kClient,       // The container CLIENT.
+  kTrace,        // Sets the trace of the connection's later requests.
+  kReplconf,     // Carries the acknowledgements of a Redis replica.
+  kDebug,        // DEBUG, whose SLEEP a script may call in tests.
+  kConfigSet,    // In a transaction, becomes a kSettings write if it names only cluster settings.
+  kSettings,     // The internal write that changes cluster settings. A transaction may hold it.
+};
+
+// Says whether all nodes give the same reply to a command. A script that writes runs on every node, so it may call
+// only such commands.
+enum class Determinism : uint8_t {
+  kIfOnKeys,  // The default: true for kWrite and kReadOnly, and false for other commands.
+  kAlways,
+  kNever,
 };
 
 // Says how a write treats its keys, which decides their events (key_events.h).
 enum class EventRule : uint8_t {
   kChanges,  // Edits a value. "del" follows the event if the key is gone.
-  kStores,   // Replaces a value. Raises only "del" if there was nothing to store.
-  kSets,     // Replaces a string. Raises only "expired" if its time had passed.
-  kExpires,  // Changes a time to live. Raises only "expired" if the time had passed.
+  kStores,   // Replaces a value. If the result is empty, raises only "del".
+  kSets,     // Replaces a string. If the new expiry is in the past, raises only "expired".
+  kExpires,  // Changes an expiry. If the new one is in the past, raises only "expired".
   kMoves,    // Changes a source and then a target, each with its own event.
   kEvicts,   // Removes a key without "del".
 };
@@ -286,7 +299,7 @@ inline constexpr std::string_view kTipsForAllNodes =
 struct KeyArgs {
   KeyRange keys = {};
   uint16_t key_flags = 0;                   // For the one key specification that `keys` implies.
-  std::span<const KeySpec> key_specs = {};  // Replaces that specification.
+  std::span<const KeySpec> key_specs = {};  // If not empty, used instead of `key_flags`.
   KeyFinder find_keys = nullptr;            // For keys that a range cannot express.
   // Returns the flags of all keys of a call, if they depend on its options (kKeyVariableFlags).
   uint16_t (*key_flags_of)(Args) = nullptr;
@@ -308,7 +321,7 @@ struct CommandSpec;
 
 // The properties that most commands leave at their defaults.
 struct CommandTraits {
-  // The command table replaces both defaults: by the group of the family or container, and by that group's category.
+  // By default, a command inherits the group of its family or container, and gets the ACL category of that group.
   Group group = Group::kInherited;
   uint32_t categories = 0;  // Beyond those that flags imply (AclCategories).
   std::span<const CommandSpec> subcommands = {};
@@ -319,7 +332,10 @@ struct CommandTraits {
   const Blocking* blocking = nullptr;  // For kBlocking.
   NoOp no_op = {};                     // For kWrite. Without one, every call is logged.
   Special special = Special::kNone;
-  // A call with more arguments, such as a count, is not fast, whatever the flags say.
+  bool ends_batch = false;    // The connection's later requests run in a separate batch.
+  bool for_recovery = false;  // Operators need the command on a member that has lost its majority.
+  Determinism determinism = Determinism::kIfOnKeys;
+  // A call with more arguments than this, such as LPOP with a count, is not treated as fast, whatever the flags say.
   uint8_t fast_args_max = kFewArguments;
   // Returns false if a call of a kFast or kCheap command is too long for a net loop, because of a
   // count or a range that the client chose. If null, all calls are short. The arity has been
@@ -328,13 +344,16 @@ struct CommandTraits {
   KeyEvents events = {};
   Effect effect = nullptr;  // If null, replicas get the command as it was sent.
   Redact redact = nullptr;  // Null if no argument is a secret.
+  // The arguments that the audit log shows, such as a user's name. `last` is `first` or -1.
+  KeyRange audited = {};
   // Returns the error of a call that cluster mode forbids, or an empty string (cluster_mode.h).
   std::string_view (*cluster_mode_error)(Args) = nullptr;
   // Estimates the cost that grows with the size of the keys' values. Only transactions and scripts pay it. Defaults to
   // NoCost with kFast or kCheap, and otherwise to CostOfKeys.
   CostFunction cost = nullptr;
-  // Estimates the cost beyond `cost`. It must fit the budget even for a lone command. Defaults to none with NoCost or
-  // MeteredCost, and otherwise to CostOfRepeatedKeys.
+  // Estimates the cost that `cost` does not cover, such as padding a string. Unlike `cost`, it can also refuse
+  // a command outside a transaction or script. Defaults to zero if `cost` is NoCost or MeteredCost, and
+  // otherwise to CostOfRepeatedKeys.
   CostFunction excess = nullptr;
   // Appends the positions of the arguments that name databases, for ACL, or kUnnamedKeys if the
   // command uses all databases. If null, the command uses only the selected one. The arity has been
@@ -344,9 +363,9 @@ struct CommandTraits {
 
 // One row of the command table. spec.h has the functions that make one.
 struct CommandSpec : KeyArgs, CommandDocs, CommandTraits {
-  std::string_view name;      // Lower case. A subcommand has only its own part, such as "getname".
+  std::string_view name;      // Lower case. For CLIENT GETNAME, just "getname".
   Handler handler = nullptr;  // Null for most containers, and if the session runs the command.
-  int arity = 1;              // Counts the name. A negative one is a minimum.
+  int arity = 1;              // Includes the name. -n means at least n arguments.
   uint32_t flags = 0;
 };
 
@@ -370,7 +389,7 @@ struct Command {
   bool Is(Special special) const { return spec->special == special; }
 };
 
-// Calls the command's Growth function.
+// Returns the most bytes that the call adds to the keyspace: CommandSpec::growth if set, or else GrowthOfArgs.
 uint64_t GrowthOf(const Command& command, Args args, const keyspace::Db* db);
 
 // Immutable after construction, and so safe for any thread.

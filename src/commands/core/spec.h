@@ -21,7 +21,7 @@ namespace kiwi::commands {
 
 // Commands that share a source file and a group.
 struct Family {
-  Group group = Group::kGeneric;  // The default of its rows.
+  Group group = Group::kGeneric;  // For rows that set no group of their own.
   std::span<const CommandSpec> specs;
 };
 
@@ -64,9 +64,10 @@ std::string SubcommandError(Args args, std::string_view command);
 void ReplySubcommandError(Context& ctx, std::string_view command);
 
 constexpr CommandSpec Container(std::string_view name, std::span<const CommandSpec> subcommands,
-                                std::string_view since, std::string_view summary) {
+                                std::string_view since, std::string_view summary,
+                                Special special = Special::kNone) {
   return Spec(name, nullptr, -2, 0, kNoKeys, {"", since, "Depends on subcommand.", summary},
-              {.subcommands = subcommands});
+              {.subcommands = subcommands, .special = special});
 }
 
 constexpr CommandSpec Help(std::string_view since) {

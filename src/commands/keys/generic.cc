@@ -64,7 +64,7 @@ void Renamenx(Context& ctx) { RenameKey(ctx, true); }
 
 struct CopyOptions {
   bool replace = false;
-  std::vector<int> databases;  // Positions of the values of DB. The last one counts.
+  std::vector<int> databases;  // The position of n in each "DB n". The last one wins.
 };
 
 CopyOptions ParseCopyOptions(ArgParser& parser) {
@@ -187,7 +187,7 @@ void Idletime(Context& ctx) {
   ctx.reply.Integer(object->access().IdleSeconds(NowSeconds(ctx)));
 }
 
-// No two keys share a value, as in Valkey.
+// Always replies 1, as Valkey does, because no two keys share a value.
 void Refcount(Context& ctx) {
   if (Find(ctx) != nullptr) ctx.reply.Integer(1);
 }
@@ -198,12 +198,12 @@ constexpr CommandSpec kObjectSubcommands[] = {
          {.tips = "nondeterministic_output", .cost = NoCost}),
     Spec("freq", Freq, 3, kReadOnly, SubcommandKey(kKeyRO),
          {"key", "4.0.0", "O(1)", "Answers how often a key was used lately."},
-         {.tips = "nondeterministic_output", .cost = NoCost}),
+         {.tips = "nondeterministic_output", .determinism = Determinism::kNever, .cost = NoCost}),
     Spec("help", ReplySubcommands, 2, kLoading | kStale, kNoKeys,
          {"", "6.2.0", "O(1)", "Answers a list of the subcommands."}),
     Spec("idletime", Idletime, 3, kReadOnly, SubcommandKey(kKeyRO),
          {"key", "2.2.3", "O(1)", "Answers how long a key has not been used, in seconds."},
-         {.tips = "nondeterministic_output", .cost = NoCost}),
+         {.tips = "nondeterministic_output", .determinism = Determinism::kNever, .cost = NoCost}),
     Spec("refcount", Refcount, 3, kReadOnly, SubcommandKey(kKeyRO),
          {"key", "2.2.3", "O(1)", "Answers how many references to a value there are."},
          {.tips = "nondeterministic_output", .cost = NoCost}),

@@ -1,6 +1,7 @@
 // MIGRATE: moves keys to another server, Kiwi or Redis.
 #include <algorithm>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/hash.h"
@@ -18,7 +19,7 @@
 namespace kiwi::commands {
 namespace {
 
-// A key that changes while it is being sent is sent again, at most this many times.
+// MIGRATE resends a key that changes while it is being sent. This limits the number of attempts.
 constexpr int kTries = 16;
 
 struct Migration {
@@ -70,6 +71,8 @@ bool ParseMigration(Context& ctx, Migration* migration) {
       !IntArg(ctx, ctx.args[4], &migration->db) || !IntArg(ctx, ctx.args[2], &port)) {
     return false;
   }
+  // As in Redis, a bad port is reported as a failure to connect.
+  if (!std::in_range<uint16_t>(port)) port = 0;
   if (migration->timeout_ms <= 0) migration->timeout_ms = kDefaultTimeoutMs;
   migration->target = {.host = std::string(ctx.args[1]), .port = static_cast<int>(port)};
   return true;
@@ -159,11 +162,10 @@ void Migrate(Context& ctx) {
   for (int tries = 0; tries < kTries; ++tries) {
     const std::string since = std::to_string(ctx.server->keyspace->AppliedIndex());
     std::vector<DumpedKey> keys = DumpKeys(ctx, migration.keys);
-    // The slot may have begun to leave this shard since the command was admitted.
+    // Check the slot again: its move to another shard may have begun since the command was admitted.
     if (!keys.empty() && !ctx.keyspace.slots().serves(KeySlot(keys.front().key)))
       return ctx.reply.Error(kSlotMovingError);
-    // On a later try, a missing key was sent before and deleted since, so the target must delete it
-    // too.
+    // Skip missing keys only on the first try. Later, a missing key was already sent, so the target must delete it too.
     if (tries == 0) std::erase_if(keys, [](const DumpedKey& key) { return key.payload.empty(); });
     if (keys.empty()) return ctx.reply.Simple("NOKEY");
     if (target == nullptr) target = Connect(ctx, migration);

@@ -133,7 +133,8 @@ function showNode(now) {
   charts.memory.add(['resident', 'allocated', 'keyspace'].map(kind => [kind, now.sum('kiwi_memory_bytes', {kind})]));
 }
 
-// A link stays connected for a while after its peer has stopped answering.
+// Returns the badge for the link to a peer. It also shows silence, because a link stays connected for a while after its
+// peer has stopped answering.
 function linkOf(now, peer) {
   const silence = now.sum('kiwi_raft_link_silence_seconds', {peer});
   if (now.sum('kiwi_raft_link_up', {peer}) !== 1) return badge('down', 'bad');
@@ -242,7 +243,7 @@ function showFaults(now) {
 
 // --- Polling ---
 
-let scrapes = [];  // These are the last scrapes of one process of the server, oldest first.
+let scrapes = [];  // The last scrapes since the server started, oldest first.
 let answeredMs = Date.now();
 
 async function fetchScrape() {

@@ -24,7 +24,7 @@ class Scrape {
     return (this.samples.get(name) ?? []).filter(fits);
   }
 
-  // Returns the sum of those samples, or NaN if there is none.
+  // Returns the sum of a metric's samples that have the wanted labels, or NaN if there is none.
   sum(name, wanted) {
     const samples = this.all(name, wanted);
     return samples.length ? samples.reduce((total, {value}) => total + value, 0) : NaN;

@@ -53,7 +53,7 @@ Core::Core(const CoreOptions& options, const LogReader* log)
 
 Status Core::Load(const LogReader& log) {
   KIWI_ASSIGN_OR_RETURN(const InitialState state, log.GetInitialState());
-  // Without its last term the log would look older than it is, and this node would grant any vote.
+  // Fail if the last entry's term is unreadable: the log would seem older, so this node would grant any vote.
   KIWI_RETURN_IF_ERROR(log.TermAt(log.LastIndex()).status());
   const LogIndex first = log.FirstIndex();
   const LogIndex last = log.LastIndex();
@@ -79,7 +79,8 @@ Status Core::Load(const LogReader& log) {
   conf_ = std::move(conf);
   KIWI_RETURN_IF_ERROR(ReplayConfChanges(std::max(std::min(conf_.index, applied_), first - 1) + 1));
 
-  // A sole voter has no peer to recover from, and a node without a term has acknowledged nothing.
+  // A truncated log needs no recovery on a sole voter, which has no peer to recover from, or on a node without a term,
+  // which has acknowledged nothing.
   const bool alone = votes_alone() && conf_entries_.empty();
   if (options_.vote_maybe_lost || (options_.log_maybe_truncated && !alone && term_ > 0))
     StartRecovery(options_.vote_maybe_lost);
@@ -90,7 +91,8 @@ Status Core::Load(const LogReader& log) {
   return Status::Ok();
 }
 
-// After damage, the hard state may be older or newer than the log. The next Ready then stores a corrected one.
+// Loads the term and vote. After damage, the hard state may be older or newer than the log. If the options admit such
+// damage, the next Ready stores a corrected hard state; otherwise this returns kCorruption.
 Status Core::LoadHardState(HardState stored) {
   term_ = durable_term_ = stored.term;
   vote_ = durable_vote_ = stored.vote;
@@ -109,14 +111,14 @@ Status Core::LoadHardState(HardState stored) {
 }
 
 // Returns true if this node is the only voter, and has voted for itself in a later term than that of the last change of
-// voters. No other node can lead then, because one that missed the change would have needed this node's vote. In the
-// term of the change itself, the leader that made the change may still hold a lease.
+// voters. No other node can lead then: a node that missed the change would need this node's vote. The term must be
+// later because the leader that made the change may still hold a lease in its own term.
 bool Core::LedAloneBefore() const {
   return votes_alone() && vote_ == id() && conf_.voters_term < term_;
 }
 
-// The stored membership may lag the applied index, so this replays the changes in between. Later
-// changes are only recorded; the host will apply them.
+// Applies to conf_ the membership changes up to the applied index, which the stored membership may lack. Later changes
+// are only noted in conf_entries_; the host will apply them.
 Status Core::ReplayConfChanges(LogIndex from) {
   KIWI_ASSIGN_OR_RETURN(const std::vector<Entry> entries, log_.ConfChanges(from));
   for (const Entry& e : entries) {
@@ -175,9 +177,9 @@ void Core::BecomeLeader() {
   RestartElectionTimer();
   RebuildProgress();
   own_from_ = log_.LastIndex() + 1;
-  AppendOwn(EntryType::kNormal, nullptr);
+  AppendOwn(EntryType::kNormal, options_.term_entry());
   AckOwnLog();
-  round_wanted_ = true;  // Followers give their promises in heartbeat responses.
+  round_wanted_ = true;  // Send heartbeats at once, because the responses grant the lease.
 }
 
 void Core::DrawElectionTimeout() {
@@ -187,7 +189,8 @@ void Core::DrawElectionTimeout() {
   election_timeout_ = timeout_base_ + static_cast<int>(random_.Below(range));
 }
 
-// Call when a leader exists or is about to. Ends the short timeouts of HurryElection.
+// Restarts the election timer, and ends the short timeouts of HurryElection. Call after hearing from a leader, granting
+// a vote or winning an election.
 void Core::RestartElectionTimer() {
   election_elapsed_ = 0;
   if (timeout_base_ == options_.election_ticks) return;
@@ -245,10 +248,10 @@ void Core::TickLeader() {
   }
 }
 
-// The cost of heartbeats grows with the cluster, so the leader of a large one sends them less
-// often. Two of them still fit in the shortest election timeout.
+// Returns the ticks between heartbeats. Their cost grows with the cluster, so the leader of a large one sends them less
+// often. Two intervals always fit in the shortest election timeout.
 int Core::HeartbeatInterval() const {
-  // progress_ is empty on a follower.
+  // The max() avoids an underflow on a follower, whose progress_ is empty.
   const size_t times = 1 + (std::max<size_t>(progress_.size(), 1) - 1) / kMembersPerHeartbeat;
   const auto wanted = times * static_cast<size_t>(options_.heartbeat_ticks);
   return static_cast<int>(std::min(wanted, static_cast<size_t>(options_.election_ticks / 2)));
@@ -300,7 +303,7 @@ Progress* Core::FindProgress(NodeId id) {
 void Core::ReportUnreachable(NodeId id) {
   if (role_ == Role::kFollower && id == leader_) return HurryElection();
   Progress* pr = FindProgress(id);
-  // Appends in flight are probably lost. The next probe will tell.
+  // Appends in flight are probably lost, so probe for the end of the follower's log.
   if (role_ == Role::kLeader && pr != nullptr && pr->state == ProgressState::kReplicate) {
     pr->BecomeProbe();
   }
@@ -312,7 +315,7 @@ void Core::ReportSnapshot(NodeId id, bool success) {
   if (KIWI_MUTANT(kSnapshotFailureIgnored)) return;
   if (!success) pr->pending_snapshot = 0;
   pr->BecomeProbe();
-  // A follower acknowledges the snapshot by itself. Otherwise the next heartbeat triggers a probe.
+  // Wait for the follower to acknowledge the snapshot. If it does not, its next heartbeat response triggers a probe.
   pr->probe_sent = true;
 }
 

@@ -22,6 +22,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -41,9 +42,9 @@
 
 namespace kiwi::raft {
 
-// Longest lease promise that a follower gives, in real time (read_index.cc). Restarted nodes rely
-// on this value, so it is not an option, and later builds must not lower it. It equals the default
-// election timeout minus the default drift.
+// The longest real time for which a follower promises its leader to stay out of elections (read_index.cc). A restarted
+// node waits this long to honour a forgotten promise, so this is not an option, and later builds must not lower it.
+// Equals the default election timeout minus the default drift.
 inline constexpr uint64_t kPromiseMsMax = 450;
 
 // Nodes of one cluster may differ in all options except check_quorum.
@@ -66,27 +67,29 @@ struct CoreOptions {
   uint64_t max_inflight_bytes = 64ULL << 20;      // per follower
   uint64_t max_uncommitted_bytes = 256ULL << 20;  // further proposals get kBusy
   uint64_t max_committed_bytes = 16ULL << 20;     // committed bytes in one Ready
-  // Limits for durable entries that stay in memory, for the applier and for followers that lag a
-  // little.
+  // Limits on the durable entries that are cached in memory for the applier and for slightly lagging followers.
   uint64_t max_tail_bytes = 1 << 20;
   size_t max_tail_entries = 1024;
   LogIndex applied = 0;  // the state machine's applied index at start
   // True if the log may have lost acknowledged entries at its end, while the term and vote are intact. The node then
   // neither votes nor campaigns until it has received the entries from a leader. Ignored if the stored membership names
-  // this node as the only voter: if that membership may be outdated, set vote_maybe_lost.
+  // this node as the only voter; if that membership may be outdated, set vote_maybe_lost instead.
   bool log_maybe_truncated = false;
-  // True if anything may be lost or outdated: term, vote, membership, entries and snapshot. What remains must be a
-  // prefix of a log that the node once had, and may be empty. Implies log_maybe_truncated, and is never ignored. The
-  // node also acknowledges nothing until a leader has proved that its term is safe.
+  // True if any stored state may be lost or outdated: term, vote, membership, entries and snapshot. The remaining log
+  // must be a prefix, possibly empty, of a log that the node once had. Implies log_maybe_truncated, but applies even to
+  // a sole voter. The node also acknowledges nothing until a leader has proved that no later term has a leader.
   bool vote_maybe_lost = false;
   uint64_t random_seed = 1;
+  // Returns the payload of the entry with which this node begins a term as leader, or null. That entry precedes all
+  // proposals and reads of the term. Must not block or call the core.
+  std::function<Payload()> term_entry = [] { return Payload(); };
 
   int election_ticks_end() const {
     return election_ticks_max != 0 ? election_ticks_max : 2 * election_ticks;
   }
 };
 
-// The host's verdict on its own state machine.
+// Whether the host believes that the data in its state machine are correct.
 enum class StateTrust : uint8_t {
   kTrusted,
   kDistrusted,  // The node does not campaign. It still stores entries and votes.
@@ -126,8 +129,8 @@ class Core {
   Result<Membership> ApplyConfChange(const ConfChange& change);
   // Handles a peer's message. Ignores it and returns kInvalidArgument if it is malformed or contradicts known facts.
   Status Step(Message message);
-  // Starts a read, which is answered by a ReadState or a dropped token. kNotLeader if no leader is
-  // known.
+  // Starts a linearizable read and returns its token. A later Ready lists the token in read_states or
+  // read_tokens_dropped. Returns kNotLeader if no leader is known.
   Result<uint64_t> ReadIndex();
   // True if a linearizable read may be served at committed() without asking other nodes: this node
   // leads, has committed an entry of its term, and holds a lease (which is always true with one
@@ -155,14 +158,15 @@ class Core {
   // Permanently makes this node a follower without a leader. It ignores all messages and commits
   // nothing more, but still hands out committed entries.
   void Retire();
-  // Commits the whole durable log after Retire. Requires that the node's generation (Membership::generation) has ended.
+  // Commits the whole durable log after Retire. Safe only once a forced recovery has ended this node's
+  // Membership::generation, so that no leader can replace those entries.
   void CommitRetired();
 
   bool HasReady() const;
   Ready TakeReady();
   void Advance(uint64_t ready_number);
-  // Reports that all Readys up to this one are durable. Late and repeated calls are harmless:
-  // confirming entries that were since replaced acknowledges nothing (ABA).
+  // Reports that all Readys up to this one are durable. Late and repeated calls are harmless: entries that have been
+  // replaced since that Ready are not acknowledged.
   void OnPersisted(uint64_t ready_number);
   // Reports that the state machine has applied everything up to `index`.
   void OnApplied(LogIndex index);
@@ -179,12 +183,11 @@ class Core {
   LogIndex last_index() const { return log_.LastIndex(); }
   LogIndex first_index() const { return log_.FirstIndex(); }
   const Membership& membership() const { return conf_; }
-  // True while this node is recovering. A recovery begins at start
-  // (CoreOptions::log_maybe_truncated or vote_maybe_lost), or when a leader shows that acknowledged
-  // entries are missing. It ends once the missing state is durable again. Until then the host must
-  // remember it across restarts.
+  // True while this node is recovering lost entries (recovery.cc). A recovery begins at start
+  // (CoreOptions::log_maybe_truncated or vote_maybe_lost), or when a heartbeat shows that acknowledged entries are
+  // missing. It ends once they are durable again. Until then the host must remember this flag across restarts.
   bool log_maybe_truncated() const { return recovery_.has_value(); }
-  // True during a recovery that includes the term and vote.
+  // True while this node is recovering, and may have lost its term and vote as well as entries.
   bool vote_maybe_lost() const { return recovery_ && recovery_->vote_lost; }
   // True while this node has committed entries that its leader lacks (divergence.cc).
   bool diverged() const { return diverged_; }
@@ -208,7 +211,7 @@ class Core {
   // True if this node is the only voter.
   bool votes_alone() const;
   const std::vector<Progress>& progress() const { return progress_; }  // empty unless leader
-  // The log includes the entries that are not persisted yet.
+  // Returns the log, including the entries that are not persisted yet.
   const RaftLog& log() const { return log_; }
 
  private:
@@ -242,9 +245,10 @@ class Core {
 
   struct Recovery {
     bool vote_lost = false;
-    bool term_known = true;  // No forgotten vote can affect this term or a later one.
-    uint64_t nonce = 0;      // Distinguishes this recovery's responses from earlier ones.
-    // The remaining fields refer to the leader of this term.
+    // False after a loss of the term and vote, until a leader has answered the recovery request.
+    bool term_known = true;
+    uint64_t nonce = 0;  // Distinguishes this recovery's responses from earlier ones.
+    // The term of the leader to which the fields below refer.
     Term term = 0;
     LogIndex matched = 0;            // This log matches the leader's up to here.
     std::optional<LogIndex> target;  // The leader's last index when it responded.
@@ -292,7 +296,7 @@ class Core {
 
   // step.cc
   Status Check(const Message& m) const;
-  // Returns false if the message needs no further handling.
+  // Compares the message's term with this node's, and adopts a later one. Returns false if the message must be dropped.
   bool StepTerm(const Message& m);
   void HandleStaleTerm(const Message& m);
   void StepLeader(Message& m);
@@ -303,7 +307,8 @@ class Core {
   void AppendForeign(Entry entry);
   void TruncateFrom(LogIndex index);
   void FlushAppends();
-  // `force` sends a message even without new entries. `entries` is false for an empty probe.
+  // Returns true if an append was sent. With `force`, sends one even if there are no new entries. If `entries` is
+  // false, the append is an empty probe.
   bool SendAppend(Progress& pr, bool force, bool entries = true);
   void SendSnapshot(Progress& pr);
   bool MaySend(const SnapshotMeta& snapshot) const;
@@ -383,7 +388,7 @@ class Core {
   Random random_;
   RaftLog log_;
   Status error_;           // first error while reading the log, since ReadAgain
-  bool fetching_ = false;  // Waiting for OnEntriesFetched to apply more.
+  bool fetching_ = false;  // Applying is paused until OnEntriesFetched.
 
   Term term_ = 0;
   NodeId vote_ = kNoNode;
@@ -421,13 +426,13 @@ class Core {
   std::vector<Progress> progress_;  // ascending by id, this node included
   bool appends_wanted_ = false;     // a follower may have entries to receive
   bool committed_in_term_ = false;
-  // Index of the membership under which CommitAlone has committed the whole durable log.
+  // The value of conf_.index when CommitAlone last committed the whole durable log, or kNoLimit.
   LogIndex committed_alone_ = kNoLimit;
   LogIndex own_from_ = 0;           // first entry of this term, if leader
-  uint64_t uncommitted_bytes_ = 0;  // payload of this term's entries
+  uint64_t uncommitted_bytes_ = 0;  // payload of this term's uncommitted entries
   NodeId transferee_ = kNoNode;
   int transfer_elapsed_ = 0;
-  bool lease_void_ = false;  // a transfer was started in this term
+  bool lease_void_ = false;  // No lease reads: this leader has sent kTimeoutNow in this term.
 
   // Read state.
   uint64_t next_token_;
@@ -437,7 +442,7 @@ class Core {
   uint64_t round_ = 0;
   bool round_wanted_ = false;
   bool lease_reads_ = false;
-  Ring<SentRound> sent_rounds_;  // the first round of each recent tick
+  Ring<SentRound> sent_rounds_;  // the first heartbeat round of each recent tick
   uint64_t lease_end_ = 0;       // a tick, or 0 without a lease
 
   // The next Ready, and Readys that are not durable yet.
@@ -449,7 +454,7 @@ class Core {
   std::vector<uint64_t> dropped_tokens_;
   SoftState last_soft_;
   HardState last_hard_;
-  bool conf_changed_ = false;  // since the last hard state
+  bool conf_changed_ = false;  // conf_ has changed since the last Ready
   Ring<PersistRecord> persisting_;
   Term durable_term_ = 0;
   NodeId durable_vote_ = kNoNode;

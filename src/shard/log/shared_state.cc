@@ -29,7 +29,7 @@ using keyspace::Records;
 constexpr std::string_view kGenerationCommand = "_shard-generation";
 constexpr std::string_view kKeepUsersCommand = "_keep-users";
 constexpr std::string_view kAddUsers = "add";
-// The prefix of acl::kUserRecords, and of the records about all users.
+// The common prefix of the per-user records (acl::kUserRecords) and of the records about all users.
 constexpr std::string_view kAllUserRecords = "user";
 // A record with this prefix holds the version that created a user. It tells a shard that has missed some
 // versions whether the user was deleted and created again. Users from before version 1 have none.
@@ -101,7 +101,7 @@ SharedState CaptureSharedState(keyspace::Keyspace& keyspace) {
   return state;
 }
 
-// Stores the users and the version. It touches only users that differ, so the others keep their connections.
+// Stores the users and the version. Only users that differ are touched, so that the others keep their connections.
 void InstallUsers(Records& records, const std::vector<SharedUser>& users, uint64_t version) {
   for (const SharedUser& present : CaptureUsers(records)) {
     const SharedUser* const wanted = FindSharedUser(users, present.name);
@@ -126,7 +126,8 @@ Status InstallSettings(keyspace::Keyspace& keyspace, const std::vector<SharedSet
       wanted.*setting->value = value;
   }
   if (keyspace.ChangeSettings(wanted).ok()) return {};
-  // Retry with the current number of databases. Keys in a dropped one could fail the copy, and so block a new password.
+  // Retry with the current number of databases: lowering it fails while a dropped database has keys, and that must not
+  // keep the rest of the copy, such as a new password, from taking effect.
   wanted.databases = keyspace.databases();
   return keyspace.ChangeSettings(wanted);
 }
@@ -138,7 +139,7 @@ void SharedCopy(Context& ctx) {
   if (!ParseUint64(ctx.args[1], &version) || !state) return ctx.reply.Error(kSyntaxError);
   if (version <= SharedVersion(records)) return ctx.reply.Ok();
 
-  // The steps that can fail come first.
+  // Compile the libraries and install the settings first, because only these steps can fail.
   Result<std::vector<keyspace::LibraryRef>> libraries =
       CompileLibraries(ctx.keyspace.scripts(), state->libraries);
   const Status status =
@@ -170,7 +171,7 @@ void BeginGeneration(Context& ctx) {
     return Status();
   });
   if (start->id != shard::kFirstShard) return;
-  // Raise the version above all of earlier generations, so that a lost shard that returns takes these users.
+  // Raise the version above any from before the recovery, so that a lost shard that returns adopts these users.
   Records& records = ctx.keyspace.records();
   const uint64_t generation = start->directory.Find(start->id)->generation;
   records.Set(kSharedVersionRecord,
@@ -188,7 +189,7 @@ void Shared(Context& ctx) {
   if (LoadShardState(records).id != shard::kFirstShard)
     return ctx.reply.Error("ERR only the first shard can change users, functions and settings");
 
-  // Cluster clients repeat a change on every node. The repetitions need no new version.
+  // Raise the version only if the state differs afterwards, because cluster clients repeat a change on every node.
   const SharedState before = CaptureSharedState(ctx.keyspace);
   kChange(ctx);
   const SharedState after = CaptureSharedState(ctx.keyspace);
@@ -246,7 +247,8 @@ constexpr CommandSpec kSharedStateCommands[] = {
           "Gives a new cluster the users of its first leader."}),
     Spec(kConfigCommand, Shared<ChangeSettings>, -1, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the number of settings",
-          "Changes settings that are equal on all nodes."}),
+          "Changes settings that are equal on all nodes."},
+         {.special = Special::kSettings}),
     Spec(kFirstConfigCommand, FirstConfig, -1, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the number of settings",
           "Gives a new cluster the settings of its first leader."}),
@@ -288,12 +290,11 @@ std::vector<std::string> MakeGenerationCommand(const shard::GenerationStart& sta
   return {std::string(kGenerationCommand), kiwi::Encode(start)};
 }
 
-std::vector<std::string> MakeConfigCommand(std::string_view name,
-                                           const keyspace::KeyspaceOptions& present,
-                                           const keyspace::KeyspaceOptions& wanted) {
-  std::vector<std::string> args = {std::string(name)};
+std::vector<std::string> MakeFirstConfigCommand(const keyspace::KeyspaceOptions& wanted) {
+  const keyspace::KeyspaceOptions defaults;
+  std::vector<std::string> args = {std::string(kFirstConfigCommand)};
   for (const keyspace::Setting& setting : keyspace::kSettings) {
-    if (present.*setting.value == wanted.*setting.value) continue;
+    if (defaults.*setting.value == wanted.*setting.value) continue;
     args.emplace_back(setting.name);
     args.push_back(std::to_string(wanted.*setting.value));
   }

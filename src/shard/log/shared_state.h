@@ -14,7 +14,7 @@
 
 namespace kiwi::commands {
 
-// <version> <state>: replaces a copy, unless it has this version or a later one.
+// `_shared-copy <version> <state>` replaces a shard's copy of the shared state, unless that copy is at least as new.
 inline constexpr std::string_view kSharedCopyCommand = "_shared-copy";
 
 // The record with the version of the shared state, in decimal. The first shard has none until its first change.
@@ -23,22 +23,20 @@ inline constexpr std::string_view kSharedVersionRecord = "shard:shared";
 // Returns the version of the shared state that a shard has. It never decreases. It is at least 1 on the first
 // shard, and 0 on a shard that has no copy yet or in a cluster without shards. The caller holds a stripe.
 uint64_t SharedVersion(const keyspace::Records& records);
-// Returns the state for kSharedCopyCommand. The caller holds a stripe.
+// Encodes the users, functions and settings as the <state> of kSharedCopyCommand. The caller holds a stripe.
 std::string EncodeSharedState(keyspace::Keyspace& keyspace);
 
 std::vector<std::string> MakeSharedCopyCommand(const shard::SharedCopy& copy);
-// Returns the command that begins a shard's generation. In identity::Ticket::commands it follows those for users.
+// Returns the command that sets up a founded or recovered shard. Put it after the commands that install the users.
 std::vector<std::string> MakeGenerationCommand(const shard::GenerationStart& start);
 
 // `_config name value ...` changes all of these settings (keyspace/settings.h), or none.
 inline constexpr std::string_view kConfigCommand = "_config";
-// Like `_config`, but has no effect once any setting was changed. The first leader of a new cluster proposes it.
+// Works like `_config`, but has no effect once any setting was changed. The first leader of a new cluster logs it.
 inline constexpr std::string_view kFirstConfigCommand = "_config-first";
 
-// Returns the command `name` with the settings in which `wanted` differs from `present`.
-std::vector<std::string> MakeConfigCommand(std::string_view name,
-                                           const keyspace::KeyspaceOptions& present,
-                                           const keyspace::KeyspaceOptions& wanted);
+// Returns kFirstConfigCommand with the settings in which `wanted` differs from the defaults.
+std::vector<std::string> MakeFirstConfigCommand(const keyspace::KeyspaceOptions& wanted);
 
 // Returns true for a well-formed internal write by which a client changes the shared state.
 bool IsSharedChange(const std::vector<std::string>& args);
@@ -47,11 +45,11 @@ std::string EncodeUsers(const keyspace::Records& records);
 // Replaces the records of the users and their version by `encoded`, from EncodeUsers. With `add`, it keeps the users
 // that `encoded` lacks, and never replaces an existing default user by one without a password.
 Status InstallEncodedUsers(keyspace::Records& records, std::string_view encoded, bool add = false);
-// Returns the command by which a generation begins with encoded users. It has no effect on a shard that has a
-// later version.
+// Returns the command that gives a recovered cluster the users in `encoded`, as InstallEncodedUsers does. The command
+// has no effect on a shard that has a later version.
 std::vector<std::string> MakeKeepUsersCommand(std::string encoded, bool add);
 
-// Applies only the users and the version of `_shared-copy` or `_keep-users`. It ignores other commands.
+// Applies only the users and the version of a `_shared-copy` or `_keep-users` command. Ignores other commands.
 void CopySharedUsers(keyspace::Records& records, Args args);
 
 }  // namespace kiwi::commands

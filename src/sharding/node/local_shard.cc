@@ -24,12 +24,12 @@ namespace kiwi::shard {
 namespace {
 
 constexpr std::chrono::milliseconds kInterruptCheckPeriod(20);
-// Clients of frozen slots wait for syncs, so the first pauses are short.
+// Poll's pause grows by this step. It starts short, because clients of frozen slots wait for AwaitSynced.
 constexpr int64_t kPauseStepUs = 500;
 
 Status Interrupted() { return {StatusCode::kUnavailable, "this node is shutting down"}; }
 
-// Deletes itself when it is answered.
+// Calls `done` once the read barrier is passed or refused, and then deletes itself.
 class AppliedWaiter final : public raft::ReadWaiter {
  public:
   explicit AppliedWaiter(Bus::Reply done) : done_(std::move(done)) {}
@@ -121,7 +121,7 @@ bool Waiter::Repeat(FunctionRef<bool()> step) {
   const runtime::WorkerPool::LongWait wait;
   while (!step()) {
     if (interrupted_) return false;
-    // All workers may be waiting here for entries that only a worker applies.
+    // Apply entries here if no thread has replaced this worker: all workers may be waiting for those entries.
     if (wait.lacks_substitute()) node_.ApplyCommitted(MayBlock::kYes);
   }
   return true;
@@ -154,7 +154,7 @@ SharedCopy LocalShard::ReadShared() const {
                                   keyspace::LockMode::kShared);
   const uint64_t version = commands::SharedVersion(keyspace->records());
   if (version <= 1 && store->state()->id == kFirstShard &&
-      (!acl::UsersAreSettled(keyspace->records()) || !keyspace->settled())) {
+      !acl::UsersAreSettled(keyspace->records())) {
     return {};
   }
   return {version, commands::EncodeSharedState(*keyspace)};

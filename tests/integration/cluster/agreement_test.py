@@ -40,6 +40,16 @@ def test_a_standalone_node_applies_its_options_at_each_start(start_node):
     assert "out of range" in error_of(node.command("SELECT", 20))
 
 
+def test_the_first_write_of_a_new_cluster_finds_its_settings_and_users(tmp_path):
+    (tmp_path / "users.acl").write_text("user alice on >secret +@all\n")
+    cluster = Cluster(STEADY | {"databases": 32, "aclfile": tmp_path / "users.acl"})
+    for server in cluster.servers:
+        server.start(wait=False)
+    node = cluster.servers[0]
+    wait_until("a write is accepted", lambda: node.ask("SET", "k", "v") == "OK", 30, 0.001)
+    assert node.client().pipeline([("SELECT", 31), ("AUTH", "alice", "secret")]) == ["OK", "OK"]
+
+
 def test_nodes_with_different_files_agree():
     cluster = Cluster(STEADY)
     for server, databases in zip(cluster.servers, (32, 16, 24)):

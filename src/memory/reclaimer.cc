@@ -1,4 +1,4 @@
-#include "memory/expiry_and_eviction.h"
+#include "memory/reclaimer.h"
 
 #include <algorithm>
 #include <unordered_map>
@@ -14,12 +14,13 @@
 namespace kiwi::memory {
 namespace {
 
-// The most expired keys and fields in a round. It bounds a client's wait to a few milliseconds.
+// Maximum number of expired keys and fields per round, so that a round delays clients by a few milliseconds at
+// most.
 constexpr size_t kRoundSize = 8192;
 constexpr size_t kRecordKeysMax = 256;
 constexpr size_t kRecordBytesMax = 1 << 20;
 
-// Estimates what the removals free. The caller holds the stripes of the keys.
+// Estimates the bytes that removing `expired` will free. The caller holds the stripes of the keys.
 uint64_t BytesOf(keyspace::Keyspace& keyspace,
                  std::span<const keyspace::Keyspace::ExpiredKey> expired) {
   const keyspace::AccessContext before_expiry{.now_ms = 0};
@@ -34,7 +35,7 @@ uint64_t BytesOf(keyspace::Keyspace& keyspace,
   return bytes;
 }
 
-// Returns the share of the stripe's keys with a TTL that are in `expired`. The caller holds the stripe.
+// Returns the fraction of the stripe's keys with a TTL that are listed in `expired`. The caller holds the stripe.
 double StaleShare(keyspace::Keyspace& keyspace, int stripe,
                   std::span<const keyspace::Keyspace::ExpiredKey> expired) {
   const auto keys = std::ranges::count_if(expired, [](const auto& key) { return key.fields == 0; });
@@ -44,11 +45,12 @@ double StaleShare(keyspace::Keyspace& keyspace, int stripe,
 
 }  // namespace
 
-// Each write of the round holds a reference, so the round ends when the last one is applied or has failed.
+// One round of removals. Each proposed write holds a reference, so the destructor runs, and may schedule the next
+// round, when the last write is applied or has failed.
 struct Reclaimer::Round {
   explicit Round(Reclaimer* reclaimer) : owner(*reclaimer) {}
   ~Round() {
-    // Without progress, another round would only fill the log.
+    // Continue only if this round removed something. Otherwise another round would only fill the log.
     if (!more || !progress || owner.paused_() || !owner.task_.Schedule()) owner.busy_ = false;
   }
 
@@ -58,7 +60,7 @@ struct Reclaimer::Round {
 
   Reclaimer& owner;
   bool more = false;
-  uint64_t expired_bytes = 0;  // Only a round that evicts counts them.
+  uint64_t expired_bytes = 0;  // Computed only if the round also evicts.
   std::atomic<bool> progress{false};
 };
 
@@ -101,7 +103,7 @@ void Reclaimer::Run() {
   if (evicts_ && !round->more)
     round->more = evictor_.EvictAhead(
         round->expired_bytes, [round](const request::WriteResult& reply) { round->Note(reply); });
-  node_.Kick(request::ThreadMayBlock());  // All proposals share one sync.
+  node_.Kick(request::ThreadMayBlock());  // One kick, so all proposals share one log sync.
 }
 
 bool Reclaimer::Expire(const RoundRef& round) {

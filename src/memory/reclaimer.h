@@ -1,7 +1,8 @@
-// Removes expired keys and fields, evicts ahead of need, and drops abandoned uploads (decision 024). The removals go
-// through the log, so all nodes agree.
+// Removes expired keys and fields, evicts keys before writes reach maxmemory, and drops abandoned uploads
+// (docs/decisions/024-eviction.md). The removals go through the log, so all nodes agree.
 //
-// It works in rounds of bounded size. While work remains, the next round begins as soon as the last one is applied.
+// The Reclaimer works in rounds, each of which proposes a bounded number of removals. While work remains, the next
+// round begins as soon as the last one is applied.
 #pragma once
 
 #include <atomic>
@@ -20,7 +21,7 @@
 
 namespace kiwi::memory {
 
-// The class is thread-safe. No method waits.
+// Thread-safe. No method blocks.
 class Reclaimer {
  public:
   // The collaborators must outlive every call. No round begins while `paused` returns true.
@@ -41,7 +42,7 @@ class Reclaimer {
   void Run();
   // Proposes the removal of expired keys and fields. Returns true if it hit kRoundSize, so more may remain.
   bool Expire(const RoundRef& round);
-  // Moves the names out of `expired`, into writes of bounded size for each database.
+  // Proposes the removal of the keys in `expired`, in writes of bounded size per database. Moves the key names out.
   void ProposeKeys(std::span<keyspace::Keyspace::ExpiredKey> expired, const RoundRef& round);
   // Proposes as many writes as the expired fields of these hashes need.
   void ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey> hashes, const RoundRef& round);
@@ -60,7 +61,7 @@ class Reclaimer {
   std::atomic<bool> busy_{false};  // A round is queued or under way, and owns the following fields.
   bool evicts_ = false;
   int next_stripe_ = 0;
-  int64_t bulk_held_ms_ = 0;  // The last time at which the log held back pieces of uploads.
+  int64_t bulk_held_ms_ = 0;  // last time that the proposer held back upload pieces
 };
 
 }  // namespace kiwi::memory
