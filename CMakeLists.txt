@@ -3,7 +3,7 @@ project(kiwi VERSION 0.9.0 LANGUAGES CXX)
 
 option(BUILD_TESTING "Build the tests and the examples" ON)
 option(KIWI_BENCHMARKS "Define the targets of tests/bench" OFF)
-option(CMAKE_UNITY_BUILD "Compile several sources of a folder at a time" ON)
+option(CMAKE_UNITY_BUILD "Compile several sources of a library at a time" ON)
 set(KIWI_SANITIZE "" CACHE STRING "address (with undefined), thread, fuzzer, coverage, or empty")
 
 if(NOT CMAKE_BUILD_TYPE)

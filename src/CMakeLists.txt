@@ -4,19 +4,12 @@ set(common_headers
   <string_view> <thread> <unordered_map> <utility> <vector> <spdlog/fmt/fmt.h>)
 
 # Adds the sources in and below `folder` to `target`, except those of a main(). A unity build compiles
-# up to 16 sources of one folder together, so their private names must differ (docs/decisions/022).
+# up to 16 of them together, so their private names must differ (docs/decisions/022).
 function(kiwi_add_sources target folder)
   file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${folder}/*.cc)
   list(FILTER sources EXCLUDE REGEX "[/_]main\\.cc$")
   target_sources(${target} PRIVATE ${sources})
-  set_target_properties(${target} PROPERTIES UNITY_BUILD_MODE GROUP)
-  foreach(source IN LISTS sources)
-    cmake_path(GET source PARENT_PATH parent)
-    cmake_path(GET parent FILENAME group)
-    math(EXPR batch "0${count_${group}} / 16")
-    math(EXPR count_${group} "0${count_${group}} + 1")
-    set_source_files_properties(${source} PROPERTIES UNITY_GROUP ${group}_${batch})
-  endforeach()
+  set_target_properties(${target} PROPERTIES UNITY_BUILD_BATCH_SIZE 16)
 endfunction()
 
 # Defines the static library kiwi_<folder>, which links the further arguments. utils/layers.txt says
@@ -30,11 +23,11 @@ function(kiwi_library folder)
     target_link_libraries(${name} PUBLIC kiwi_base)
   endif()
 
-  # Optimising instrumented code doubles its compile time, which pays only on the path of a command.
-  # A precompiled header serves one level of optimisation.
+  # Full optimisation pays only on the path of a command. Elsewhere it would prolong the first build, and double the
+  # compile time of instrumented code. A precompiled header serves one level of optimisation.
   set(header_owner kiwi_base)
-  if(KIWI_SANITIZE AND folder MATCHES "^(backup|config|ctl|datadir|identity|membership|sentinel|server|shard|stats)")
-    target_compile_options(${name} PRIVATE -O0)
+  if(folder MATCHES "^(backup|config|ctl|datadir|identity|membership|sentinel|server|shard|stats)")
+    target_compile_options(${name} PRIVATE $<IF:$<CONFIG:Debug>,-O0,-O1>)
     set(header_owner kiwi_config)
   endif()
   if(name STREQUAL header_owner)
@@ -83,7 +76,7 @@ kiwi_embed_files(kiwi_metrics status_page_files metrics/page/index.html metrics/
                  metrics/page/page.js metrics/page/samples.js ${chartjs_INCLUDE_DIR}/chart.min.js)
 kiwi_library(fault)
 kiwi_library(protocol)
-kiwi_library(tls deps::ssl)
+kiwi_library(tls kiwi_metrics deps::ssl)
 kiwi_library(client kiwi_tls deps::hiredis)
 kiwi_library(runtime kiwi_metrics kiwi_fault deps::concurrentqueue)
 kiwi_library(storage kiwi_metrics kiwi_fault deps::crypto deps::rocksdb deps::leveldb)

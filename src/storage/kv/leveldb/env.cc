@@ -17,7 +17,7 @@ namespace {
 
 using leveldb::Slice;
 
-leveldb::Status SystemError(const std::string& path) {
+leveldb::Status ErrorOfErrno(const std::string& path) {
   const std::string text = std::strerror(errno);
   return errno == ENOENT ? leveldb::Status::NotFound(path, text)
                          : leveldb::Status::IOError(path, text);
@@ -94,7 +94,7 @@ class ReadFile final : public leveldb::RandomAccessFile {
     while (done < n) {
       const ssize_t part = pread(fd_, scratch + done, n - done, static_cast<off_t>(offset + done));
       if (part < 0 && errno == EINTR) continue;
-      if (part < 0) return SystemError(path_);
+      if (part < 0) return ErrorOfErrno(path_);
       if (part == 0) break;
       done += static_cast<size_t>(part);
     }
@@ -132,7 +132,7 @@ class LevelEnv final : public leveldb::EnvWrapper {
                                       leveldb::RandomAccessFile** result) override {
     if (owned_) return EnvWrapper::NewRandomAccessFile(path, result);
     const int fd = open(path.c_str(), O_RDONLY | O_CLOEXEC);
-    if (fd < 0) return SystemError(path);
+    if (fd < 0) return ErrorOfErrno(path);
     *result = std::make_unique<ReadFile>(path, fd).release();
     return leveldb::Status::OK();
   }
