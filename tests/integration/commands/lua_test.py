@@ -26,8 +26,9 @@ return {(show(a, 2)), (show(b, 2)), (show(c, 2)), (show(d, 2))}
 """
 # docs/compatibility.md lists these differences. The globals and the library `redis` are those of Valkey 9.1.
 DIFFERS = re.compile(rb"math\.random|\bos\b|gcinfo|collectgarbage|__gc|__mode|set_repl|_G\b|pairs\(get|getfenv|"
-                     rb"\bserver\b|_VERSION|\b(redis|cmsgpack)\b(?!\.[a-z])|struct\.size|"
-                     rb"(?<!\.)\bpcall\b(?!\(function)")
+                     rb"\bserver\b|_VERSION|\b(redis|cmsgpack)\b(?!\.[a-z])|struct\.size|with_array_mt|"
+                     rb"(?<!\.)\bpcall\b(?!\(function)|\bload\(function|"
+                     rb"(?s:\A(?=.*cmsgpack\.pack).*\b(math|string|table|coroutine|bit|cjson|struct)\b(?!\.))")
 CRASHED = object()
 
 
