@@ -22,7 +22,8 @@ def fuzz(target, seconds):
         command.append(seeds)
     if (dictionary := ROOT / "tests" / "fuzz" / f"{target.name}.dict").is_file():
         command.append(f"-dict={dictionary}")
-    done = subprocess.run(command, capture_output=True, text=True, errors="replace", timeout=seconds + 120)
+    # libFuzzer bounds each input. It replays the whole corpus first, even if that takes longer than `seconds`.
+    done = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
     runs = [line.split(":")[-1].strip() for line in done.stderr.splitlines() if "number_of_executed" in line]
     verdict = f"{target.name:24} {'ok' if done.returncode == 0 else 'FAILED':6} {runs[0] if runs else '?'} inputs"
     if done.returncode != 0:

@@ -5,7 +5,8 @@ import time
 
 import pytest
 
-from testing.resp import encode
+from testing.resp import encode, info
+from testing.wait import wait_until
 
 IDLE_CLIENTS = 1000
 
@@ -169,10 +170,8 @@ def test_idle_connections_do_not_block_new_ones(node):
             sock.sendall(b"*3\r\n$3\r\nSE")
         socks.append(sock)
     assert node.answers()
-    with node.client() as client:
-        text = client.command("INFO", "clients").decode()
-        count = int(text.split("connected_clients:")[1].split()[0])
-        assert count >= IDLE_CLIENTS, f"connected_clients says {count}"
+    wait_until("each loop has counted its clients",
+               lambda: int(info(node, "clients")["connected_clients"]) >= IDLE_CLIENTS)
     for sock in socks:
         sock.close()
 

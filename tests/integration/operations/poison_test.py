@@ -16,6 +16,7 @@ from testing.exposition import health, scrape, value
 from testing.ports import free_port
 from testing.resp import RespError, as_dict, encode, error_of, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
+from testing.server import FIXED_POOLS
 from testing.wait import join_all, wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "poison.md"
@@ -147,15 +148,16 @@ def test_a_second_void_bans_a_script_until_an_operator_lifts_the_ban(start_node)
 
 
 def test_subscribers_get_no_message_of_a_record_that_does_not_finish(start_node):
-    # Without a disk, a hang is never ended. Without inline execution, no net loop can be the thread that hangs.
-    node = start_node(POISON | {"storage.backend": "memory", "runtime.inline-execution": "no",
-                                "runtime.storage-threads-min": 3})
+    # Without a disk, a hang is never ended.
+    node = start_node(POISON | FIXED_POOLS | {"storage.backend": "memory", "storage.apply-work-limit": 10_000_000})
+    # A net loop may apply a quick script, and would then answer nobody. One whose last call was slow goes to a worker.
+    script = f"for i = 1, 1000000 do end {SCRIPT}"
     with node.client() as subscriber, node.client() as client:
         subscriber.command("SUBSCRIBE", "news")
-        client.command("EVAL", SCRIPT, 0, "harmless")
+        client.command("EVAL", script, 0, "harmless")
         assert subscriber.read() == [b"message", b"news", b"x"]
         try:
-            client.send(encode("EVAL", SCRIPT, 0, "hang"))
+            client.send(encode("EVAL", script, 0, "hang"))
             wait_until("the script hangs", lambda: "command=_script" in node.status().get("slow_apply", ""))
             assert subscriber.pipeline([("PING",)] * 2) == [[b"pong", b""]] * 2
         finally:

@@ -33,7 +33,8 @@ def test_the_runbook_shows_what_its_commands_print(tmp_path):
             print(f"--- {section}", flush=True)
             prepare(machines, section)
             if section == "Restore":
-                assert machines.ask(2, "GET", "before Lost majority") == b"yes", "the survivor had it"
+                wait_until("a rejoined node has the survivor's data",
+                           lambda: machines.servers[2].ask("GET", "before Lost majority") == b"yes")
             before = section
         follow(machines, section, machine, command, shown)
         if command.startswith("df "):

@@ -101,7 +101,7 @@ TEST_F(LogFileTest, NeverWaitsForAReader) {
 }
 
 TEST_F(LogFileTest, ReportsFullDisk) {
-  if (access("/dev/full", W_OK) != 0) GTEST_SKIP() << "there is no /dev/full";
+  ASSERT_TRUE(std::filesystem::is_character_file("/dev/full"));
   EXPECT_FALSE(Open("/dev/full")->Write("lost\n"));
 }
 

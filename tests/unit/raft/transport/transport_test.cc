@@ -98,8 +98,12 @@ TEST(Transport, LimitsUnprocessedDataPerPeer) {
   constexpr size_t kBytes = 64 << 20;
   std::atomic<bool> busy{false};
   std::atomic<bool> go_on{false};
-  TestNode a(1, [](TransportOptions& o) { o.window_bytes = 1 << 20; });
-  TestNode b(2);
+  const auto options = [](TransportOptions& o) {
+    o.window_bytes = 1 << 20;
+    o.link_timeout_ms = 600'000;  // b answers no ping while its loop is busy.
+  };
+  TestNode a(1, options);
+  TestNode b(2, options);
   b.recorder.on_service = [&](NodeId, ServiceKind, const std::string&) {  // on its loop
     busy = true;
     EXPECT_TRUE(Eventually([&] { return go_on.load(); }));
