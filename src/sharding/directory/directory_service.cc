@@ -342,8 +342,10 @@ Status DirectoryService::Prepare(bool grows, const Actor& actor) {
     if (node.view && !node.view->peers.cluster_enabled)
       return Unfit(member + " needs cluster-enabled yes");
     if (!grows || (node.view && !node.view->peers.bootstrap)) continue;
-    return Unfit("before a second shard is added, all members need raft.bootstrap no, but " +
-                 member + (node.view ? " has it on" : " does not answer"));
+    const std::string rule = "before a second shard is added, all members need raft.bootstrap no";
+    if (node.view) return Unfit(fmt::format("{}, but {} has it on", rule, member));
+    // The caller may retry: each founder of a cluster restarts, and a majority serves before the last one is back.
+    return {StatusCode::kBusy, fmt::format("{}, but {} does not answer", rule, member)};
   }
   return local_.LogDurably(CreateDirectory{DescribeShard(group)}, actor);
 }
@@ -425,7 +427,8 @@ Status DirectoryService::AskToForget(ShardId asked, const ForgetShard& change) {
       status.code() == StatusCode::kInvalidArgument) {
     return status;
   }
-  return {StatusCode::kInvalidArgument,
+  const bool may_be_electing = status.code() == StatusCode::kNotLeader;
+  return {may_be_electing ? StatusCode::kBusy : StatusCode::kInvalidArgument,
           fmt::format("shard {} cannot confirm that shard {} has no slots ({}){}", asked,
                       change.shard, status.message(),
                       asked == change.shard ? "; if it is lost for good, add FORCE" : "")};

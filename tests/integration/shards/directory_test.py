@@ -109,6 +109,18 @@ def test_second_shard_and_bootstrap_exclude_each_other():
     wait_until("it follows no leader", lambda: member.status()["leader_address"] == "")
 
 
+def test_second_shard_waits_for_a_member_that_restarts():
+    shards = Shards(args=STEADY)
+    first, second = shards.new_cluster(3).start(), shards.new_cluster()
+    shards.clusters.append(first)
+    member = first.followers()[0]
+    member.stop()
+    add = ("SHARD", "ADD", *start_blank(second.servers))
+    assert re.match(f"TRYAGAIN .*:{member.raft_port} does not answer", error_of(shards.leader(0).command(*add)))
+    member.start(wait=False)
+    assert shards.admin(*add) == 2
+
+
 def test_interrupted_addition_makes_one_shard(start_shards):
     """Shard 1 stops after it has founded the shard, and before it has listed it."""
     shards = start_shards(shards=1)
@@ -182,6 +194,18 @@ def test_only_a_shard_without_slots_is_removed(start_shards):
     assert "add FORCE" in error_of(shards.admin("SHARD", "REMOVE", 3))
     ok(shards.admin("SHARD", "REMOVE", 3, "FORCE"))
     assert listed(one) == listed(two) == [1, 2]
+
+
+def test_removal_waits_for_a_shard_that_has_no_leader(start_shards):
+    shards = start_shards(shards=1, args=STEADY)
+    second = shards.add_shard(shards.new_cluster(nodes=3))
+    absent = [second.leader(), second.followers()[0]]
+    for server in absent:
+        server.kill()
+    wait_until("the survivor answers",
+               lambda: error_of(shards.leader(0).command("SHARD", "REMOVE", 2)).startswith("TRYAGAIN"))
+    absent[0].start(wait=False)
+    wait_until("shard 2 is removed", lambda: shards.admin("SHARD", "REMOVE", 2) == "OK")
 
 
 def test_other_shards_go_on_without_the_first():
