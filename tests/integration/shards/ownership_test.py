@@ -5,6 +5,7 @@ import threading
 
 import pytest
 
+from testing.cluster import STEADY
 from testing.resp import encode, error_of, info, ok, unanswered
 from testing.shards import await_migration, key_slot, migrate_command, shard_status
 from testing.wait import wait_until
@@ -186,7 +187,8 @@ def test_writes_that_are_logged_after_the_freeze_have_no_effect(shards):
     assert target.command("DBSIZE") == 0
 
     # The replay of the log skips the same records.
-    source.crash()
+    source.kill()
+    source.start()
     wait_until("the node leads", source.leads)
     assert source.command("MGET", "{s}n", "{s}other") == [b"2", b"1"]
     assert source.command("DBSIZE") == 3
@@ -230,7 +232,7 @@ def test_counters_are_exact_while_their_slot_moves_back_and_forth(shards):
 
 @pytest.mark.soak
 def test_followers_skip_the_same_writes_and_redirect_without_a_majority(start_shards):
-    shards = start_shards(nodes=3, balanced=False)
+    shards = start_shards(nodes=3, balanced=False, args=STEADY)
     source, target = shards.leader(0), shards.leader(1)
     followers = shards.clusters[0].followers()
     reader = send(followers[0], ("READONLY",), ("XREAD", "BLOCK", 0, "STREAMS", "{m}stream", "$"))
