@@ -71,6 +71,11 @@ def await_migration(server, *states):
     return newest
 
 
+def set_slot(server, slot, *state):
+    """Runs CLUSTER SETSLOT on Valkey, which by default gives its replicas only 2 s to acknowledge it."""
+    ok(server.command("CLUSTER", "SETSLOT", slot, *state, "TIMEOUT", 50_000))
+
+
 def form_valkey_cluster(servers, ranges):
     """Joins Valkey servers that have a cluster-port. The first ones get a range (first, last) of slots each."""
     for server, slots in zip(servers, ranges):

@@ -99,6 +99,7 @@ def test_a_refused_config_set_brings_back_no_older_value(cluster):
     one, other = cluster.wait_serving(), cluster.followers()[0]
     ok(one.command("CONFIG", "SET", "maxmemory", 10**8))
     ok(other.command("CONFIG", "SET", "maxmemory", 10**9))
+    ok(one.command("DBSIZE"))  # Unlike CONFIG, it waits until this node has applied the change.
     assert error_of(one.command("CONFIG", "SET", "maxmemory", 2 * 10**9, "maxclients", 2 * 10**9))
     assert setting(one, "maxmemory") == str(10**9)
 

@@ -106,6 +106,7 @@ def test_all_nodes_report_the_same_topology(cluster):
             assert ("master" in mine.split()[2]) == (server is leader), mine
             assert "cluster_state:ok" in client.command("CLUSTER", "INFO").decode()
             replids.add(info(client, "replication")["master_replid"])
+            wait_until("it is linked to both peers", lambda: len(client.command("CLUSTER", "LINKS")) == 4)
             links = client.command("CLUSTER", "LINKS")
             assert sorted(link[1] for link in links) == [b"from", b"from", b"to", b"to"]
             assert all(abs(time.time() * 1000 - link[5]) < 60_000 for link in links), links

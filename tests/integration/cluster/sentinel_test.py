@@ -24,6 +24,8 @@ def test_every_node_names_the_leader(cluster):
     leader = cluster.leader()
     for server in cluster.servers:
         with server.client() as client:
+            wait_until("it is linked to both peers", lambda: [
+                as_dict(peer)["flags"] for peer in client.command("SENTINEL", "SENTINELS", NAME)] == ["sentinel"] * 2)
             assert client.command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME) == address(leader), "the leader"
             assert client.command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "other") is None, "another name"
             assert client.command("SENTINEL", "MASTER", "other") == "ERR No such master with that name", "another name"

@@ -239,7 +239,7 @@ def test_a_restarted_member_serves_only_operators_without_a_majority(start_clust
 
 
 def test_a_restarted_member_drops_a_login_that_was_revoked_while_it_was_down(start_cluster):
-    cluster = start_cluster({"raft.leader-wait-ms": 100})
+    cluster = start_cluster(STEADY | {"raft.leader-wait-ms": 100})
     leader, (member, third) = cluster.wait_serving(), cluster.followers()
     member.kill()
     ok(leader.command("ACL", "SETUSER", "default", "resetpass", ">pw"))

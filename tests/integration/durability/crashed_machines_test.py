@@ -63,6 +63,8 @@ def test_a_crashed_machine_votes_only_after_catching_up(cluster):
 
     for i in range(200):
         assert leader.ask("SET", f"more{i}", i) == "OK"
+    first.kill()  # The leader may have changed. Now the other two need each other to elect one.
+    leader, (second,) = cluster.leader(), cluster.followers()
     leader.pause()
     crash_machine(first, "three")
     wait_until("the log may be truncated", lambda: part(first) == "log_maybe_truncated")

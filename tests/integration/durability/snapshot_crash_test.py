@@ -20,7 +20,7 @@ import time
 import pytest
 
 from testing.load import Torn, Writer
-from testing.resp import RespError, as_dict, ok
+from testing.resp import as_dict, ok
 from testing.server import FAULTS, LOG_ENGINES, REPORT_UNKNOWN
 from testing.wait import join_all, wait_until
 
@@ -146,7 +146,11 @@ class Rounds:
             time.sleep(chance.uniform(0, 3 * SLOW_SYNC_MS / 1000 if moment == "checkpoint" else 0.05))
         if moment == "leadership":
             third = next(n for n in self.cluster.servers if n not in (leader, receiver))
-            assert not isinstance(leader.ask("RAFT.TRANSFER_LEADER", third.id), RespError)
+
+            def handed_over():  # A transfer is given up after an election timeout.
+                leader.ask("RAFT.TRANSFER_LEADER", third.id)
+                return self.cluster.claimed_leader() not in (None, leader)
+            wait_until("another node leads", handed_over)
             return []
         killed = {"sender": [leader], "both": [leader, receiver]}.get(moment, [receiver])
         for node in killed:

@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis.cluster
 
+from testing.cluster import STEADY
 from testing.resp import RespError, as_dict, error_of, ok
 from testing.shards import start_blank
 from testing.wait import wait_until
@@ -136,7 +137,7 @@ def test_cluster_client_repeats_changes_on_every_master(start_shards):
 
 
 def test_clients_that_follow_the_tips_get_no_errors(start_shards):
-    shards = start_shards(shards=1)
+    shards = start_shards(shards=1, args=STEADY)
     shards.add_shard(shards.new_cluster(nodes=3))
     leaders = [shards.leader(0), shards.leader(1)]
     for command in [("ACL", "SETUSER", "app", "on", ">old", ">new", "~a*", "allkeys", "(+get ~b)"),

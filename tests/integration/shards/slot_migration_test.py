@@ -1,7 +1,7 @@
 """Migrates slots between running shards, and checks what the keys and their clients notice."""
 import threading
 
-from testing.cluster import wait_equal
+from testing.cluster import STEADY, wait_equal
 from testing.resp import RespError, info, ok
 from testing.shards import ENDED, await_migration, key_slot, migrate_command, migrations
 from testing.wait import join_all, wait_until
@@ -166,7 +166,7 @@ def test_bad_requests_get_the_errors_of_valkey(start_shards):
 
 
 def test_leaders_may_die_in_any_phase(start_shards):
-    shards = start_shards(nodes=3, balanced=False)
+    shards = start_shards(nodes=3, balanced=False, args=STEADY)
     stop, acknowledged = threading.Event(), []
 
     def count():

@@ -13,7 +13,7 @@ from testing.migration import forget_migration, interrupt_cutovers, start_valkey
 from testing.ports import free_port
 from testing.replication import NO_DELAY, down_after_ms, follow, holds_writes, source_url, start_sentinels
 from testing.resp import as_dict, info, ok
-from testing.shards import SLOTS, form_valkey_cluster, key_slot
+from testing.shards import SLOTS, form_valkey_cluster, key_slot, set_slot
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.usefixtures("journals")
@@ -80,7 +80,7 @@ def test_a_stranger_at_the_address_of_a_member_is_not_trusted(node, start_cluste
     cluster = start_cluster(STEADY)
     leader = announce_port(cluster, node.port)  # The stranger leads a cluster of its own.
     follower = next(server for server in cluster.servers if server is not leader)
-    assert "is not at its address" in refusal(ctl("--timeout", 1, "import", "--finish", node=follower))
+    assert "is not at its address" in refusal(ctl("--timeout", 3, "import", "--finish", node=follower))
     assert "is not at its address" in ctl("status", node=leader).stdout
 
     mirror = start_reference(NO_DELAY)
@@ -249,9 +249,9 @@ def test_an_event_during_the_commit_fails_the_cutover(event, node, master, repli
 @contextlib.contextmanager
 def importing(server, slot, owner):
     """Lets a master accept commands for a slot that it does not serve, as the guide describes."""
-    ok(server.command("CLUSTER", "SETSLOT", slot, "IMPORTING", owner.command("CLUSTER", "MYID")))
+    set_slot(server, slot, "IMPORTING", owner.command("CLUSTER", "MYID"))
     yield lambda *command: ok(server.client().pipeline([("ASKING",), command])[1])
-    ok(server.command("CLUSTER", "SETSLOT", slot, "STABLE"))
+    set_slot(server, slot, "STABLE")
 
 
 def test_keys_of_a_foreign_slot_fail_the_import(node, start_reference, tmp_path):

@@ -5,7 +5,7 @@ from testing.ctl import RunningImport, ctl, refusal, succeeded
 from testing.migration import managed_url, start_valkey_cluster
 from testing.replication import NO_DELAY, follow, source_url
 from testing.resp import ok
-from testing.shards import key_slot
+from testing.shards import key_slot, set_slot
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.usefixtures("journals")
@@ -185,9 +185,9 @@ def test_a_slot_that_moves_away_and_back_fails_the_import(is_kiwi, node, start_r
                 shards.migrate(old, new, slot, slot)
                 continue
             old_id, new_id = (servers[i].command("CLUSTER", "MYID") for i in (old, new))
-            ok(servers[new].command("CLUSTER", "SETSLOT", slot, "IMPORTING", old_id))
+            set_slot(servers[new], slot, "IMPORTING", old_id)
             for i in new, old:
-                ok(servers[i].command("CLUSTER", "SETSLOT", slot, "NODE", new_id))
+                set_slot(servers[i], slot, "NODE", new_id)
         assert running.finish() != 0 and "the source moves slots" in running.said()
 
 

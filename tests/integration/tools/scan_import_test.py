@@ -184,10 +184,12 @@ def test_a_scan_does_not_continue_in_a_restarted_source(node, source, tmp_path):
         wait_until("the copy has begun", lambda: node.command("DBSIZE") > 0)
         node.pause()
         wait_until("the import waits for Kiwi", has_stalled, pause=0.5)
+        running.process.send_signal(signal.SIGSTOP)  # It may only have been slow, and must not find the source away.
         source.stop()
         source.start()
         wait_until("the source has loaded its keys", lambda: source.ask("DBSIZE") == keys)
         managed_url([source])  # The restart has dropped the user.
+        running.process.send_signal(signal.SIGCONT)
         node.resume()
         running.wait()
         assert "has restarted" in running.said() or node.command("DBSIZE") == keys
