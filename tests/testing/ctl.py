@@ -26,6 +26,12 @@ def ctl(*words, node=None, timeout=60, env=None):
                           check=False, stdin=subprocess.DEVNULL, env=os.environ | (env or {}))
 
 
+def traced(trace, command, *options):
+    """Runs a command under strace. LeakSanitizer cannot work there."""
+    return subprocess.run(["strace", "-f", "-y", "-o", trace, *options, *map(str, command)], check=False, timeout=60,
+                          capture_output=True, env=os.environ | {"ASAN_OPTIONS": "detect_leaks=0"})
+
+
 def on_raft_ports(servers, *words):
     """Returns a command line of kiwi-ctl for the servers' raft ports, and an environment with their secret and keys.
 

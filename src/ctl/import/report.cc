@@ -107,10 +107,15 @@ StateFile::StateFile(const std::string& name, ImportReport* report)
   }
 }
 
-void StateFile::Add(const std::string& line) {
-  if (!lines_.insert(line).second) return;
+void StateFile::AddAll(const std::vector<std::string>& lines) {
+  std::string text;
+  for (const std::string& line : lines) {
+    if (lines_.insert(line).second) text += line + "\n";
+  }
+  if (text.empty()) return;
   (void)storage::CreateDirectories(storage::ParentPath(path_));
-  if (!(std::ofstream(path_, std::ios::app) << line + "\n" << std::flush)) WarnUnrecorded();
+  const bool written = (std::ofstream(path_, std::ios::app) << text << std::flush).good();
+  if (!written || !storage::SyncForeignFile(path_).ok()) WarnUnrecorded();
 }
 
 void StateFile::Erase(const std::string& line) {

@@ -59,7 +59,7 @@ class ServerLocks {
 };
 
 // A set of lines that outlasts the import, in a file beside the journal. The file exists only while it has lines.
-// A kill loses no earlier line. I/O errors are warnings. Not thread-safe.
+// Each change is durable when its call returns. I/O errors are warnings. Not thread-safe.
 class StateFile {
  public:
   // Reads the file.
@@ -67,7 +67,8 @@ class StateFile {
 
   const std::string& path() const { return path_; }
   const std::set<std::string>& lines() const { return lines_; }
-  void Add(const std::string& line);
+  void Add(const std::string& line) { AddAll({line}); }
+  void AddAll(const std::vector<std::string>& lines);  // Syncs once.
   void Erase(const std::string& line);
   // Erases the lines that end with `suffix`, here and in all other files whose names start with `prefix`.
   void EraseEverywhere(std::string_view prefix, std::string_view suffix);

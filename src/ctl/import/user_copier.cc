@@ -375,10 +375,11 @@ Status UserCopier::SetUser(const std::string& name, const Rules& rules) {
   // Record the user first, so that a later import can revoke it even if this one is killed now.
   const std::string owner = OwnerLine(name);
   const bool was_owner = record_.lines().contains(owner);
-  record_.Add(owner);
+  std::vector<std::string> before = {owner};
   for (const std::string& rule : rules) {
-    if (Grants(rule)) record_.Add(RuleLine(name, rule));
+    if (Grants(rule)) before.push_back(RuleLine(name, rule));
   }
+  record_.AddAll(before);
   KIWI_ASSIGN_OR_RETURN(const Value reply, kiwi_->Ask(0, command));
   if (reply.error) {
     if (!was_owner) record_.Erase(owner);
@@ -387,10 +388,11 @@ Status UserCopier::SetUser(const std::string& name, const Rules& rules) {
   }
   written_.insert(name);
   const std::string added = UserVersion(name, rules) + options_.source_name;
-  record_.Add(added);
+  std::vector<std::string> after = {added};
   for (const std::string& rule : rules) {
-    if (Restricts(rule)) record_.Add(RuleLine(name, rule));
+    if (Restricts(rule)) after.push_back(RuleLine(name, rule));
   }
+  record_.AddAll(after);
   for (const std::string& line : Recorded(name + " ")) {
     if (line != added && line != owner) record_.Erase(line);
   }

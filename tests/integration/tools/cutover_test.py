@@ -2,13 +2,14 @@
 import contextlib
 import json
 import os
+import re
 import signal
 import subprocess
 
 import pytest
 
 from testing.cluster import STEADY
-from testing.ctl import RunningImport, ctl, ctl_command, refusal, succeeded
+from testing.ctl import RunningImport, ctl, ctl_command, refusal, succeeded, traced
 from testing.migration import forget_migration, interrupt_cutovers, start_valkey_cluster
 from testing.ports import free_port
 from testing.replication import NO_DELAY, down_after_ms, follow, holds_writes, source_url, start_sentinels
@@ -128,6 +129,22 @@ def test_a_source_that_refuses_the_pause_is_refused(node, master):
     ok(master.command("ACL", "SETUSER", "default", "-client|pause"))
     assert "use --follow instead" in refusal(cut_over(master, node))
     assert node.command("DBSIZE") == 0
+
+
+def test_a_pause_that_cannot_be_renewed_fails_the_cutover(node, master, replica, tmp_path):
+    with RunningImport(tmp_path, node, "--follow", "--cutover", source_url(master)) as running:
+        stall_under_pause(running, node)
+        ok(replica.command("ACL", "SETUSER", "default", "-client|pause"))
+        ok(node.command("CLIENT", "UNPAUSE"))
+        assert running.wait() == 1 and COMMITTED not in running.said()
+    ok(master.command("SET", "k", 2))
+
+
+def test_the_record_is_durable_before_the_long_pause(node, master, tmp_path):
+    command = ctl_command("import", "--cutover", "--no-watch", source_url(master), node=node)
+    assert traced(tmp_path / "trace", command, "-s", "200", "-e", "trace=fsync,write,sendto,sendmsg").returncode == 0
+    before, _ = (tmp_path / "trace").read_text().split(rf"\r\n{DAY_MS}\r\n", 1)
+    assert re.search(rf"fsync\(\d+<[^>]*/kiwi-ctl/[^>]*:{master.port}>", before)
 
 
 def test_shards_without_slots_are_paused(node, start_shards):

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from testing.cluster import STEADY
-from testing.ctl import ctl, ctl_command, succeeded
+from testing.ctl import ctl, ctl_command, succeeded, traced
 from testing.keys import KEY_FILE, NONE, key_id, new_key, write_keys
 from testing.resp import ok
 
@@ -23,12 +23,6 @@ def refusal(*words, node=None):
     result = ctl("key", *words, node=node)
     assert result.returncode == 1, result.stdout
     return result.stderr
-
-
-def traced(trace, command, *options):
-    """Runs a command under strace. LeakSanitizer cannot work there."""
-    return subprocess.run(["strace", "-f", "-y", "-o", trace, *options, *map(str, command)], check=False, timeout=60,
-                          capture_output=True, env=os.environ | {"ASAN_OPTIONS": "detect_leaks=0"})
 
 
 def test_create_never_overwrites(tmp_path):
