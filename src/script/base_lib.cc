@@ -163,6 +163,13 @@ int ToNumber(lua_State* L) {
 
 // --- chunks ---
 
+// Returns nil and the error on the top of the stack, as load and loadstring do when they fail.
+int LoadFailure(lua_State* L) {
+  lua_pushnil(L);
+  lua_insert(L, -2);
+  return 2;
+}
+
 // Compiles `text` for load and loadstring. Stops the collector meanwhile, because it could free strings that the parser
 // still uses (CVE-2025-49844).
 int LoadText(lua_State* L, std::string_view text, const char* name) {
@@ -174,10 +181,7 @@ int LoadText(lua_State* L, std::string_view text, const char* name) {
   lua_gc(L, LUA_GCSTOP, 0);
   const int status = PassStop(L, luaL_loadbuffer(L, text.data(), text.size(), short_name.c_str()));
   lua_gc(L, LUA_GCRESTART, 0);
-  if (status == 0) return 1;
-  lua_pushnil(L);
-  lua_insert(L, -2);
-  return 2;
+  return status == 0 ? 1 : LoadFailure(L);
 }
 
 int LoadString(lua_State* L) {
@@ -192,9 +196,14 @@ int Load(lua_State* L) {
   for (;;) {
     const HeldBuffer held(L, text);
     lua_pushvalue(L, 1);
-    lua_call(L, 0, 1);
+    if (PassStop(L, lua_pcall(L, 0, 1, 0)) != 0) return LoadFailure(L);
     if (lua_isnil(L, -1)) break;
-    if (!lua_isstring(L, -1)) return luaL_error(L, "reader function must return a string");
+    if (!lua_isstring(L, -1)) {
+      luaL_where(L, 1);
+      lua_pushliteral(L, "reader function must return a string");
+      lua_concat(L, 2);
+      return LoadFailure(L);
+    }
     const std::string_view piece = StringAt(L, -1);
     if (piece.empty()) break;
     Charge(L, 8 + static_cast<int64_t>(piece.size() / 16));

@@ -1,19 +1,17 @@
 // The module `bit`: operations on 32 bits.
 #include <algorithm>
 #include <bit>
-#include <cmath>
 
 #include "script/runtime.h"
 
 namespace kiwi::script {
 namespace {
 
-// Returns the argument modulo 2^32, rounding a fraction to nearest even.
+// Returns the argument modulo 2^32, rounding a fraction to nearest even. The addition moves the integer part to the
+// low bits of the mantissa. Beyond 2^51 the result is meaningless, but it is the same as in Redis.
 uint32_t Bits(lua_State* L, int argument) {
-  const double number = luaL_checknumber(L, argument);
-  if (!std::isfinite(number)) return 0;
-  const double whole = std::fmod(std::nearbyint(number), 0x1.0p32);
-  return static_cast<uint32_t>(static_cast<int64_t>(whole));
+  const double shifted = CanonicalNumber(luaL_checknumber(L, argument) + 0x1.8p52);
+  return static_cast<uint32_t>(std::bit_cast<uint64_t>(shifted));
 }
 
 int Push(lua_State* L, uint32_t bits) {

@@ -492,20 +492,28 @@ size_t FindPlain(std::string_view subject, std::string_view text, size_t from) {
                           : static_cast<size_t>(static_cast<const char*>(found) - subject.data());
 }
 
+// Returns the argument up to its first NUL, where a pattern ends in Lua 5.1.
+std::string_view CheckPattern(lua_State* L, int argument) {
+  const std::string_view text = CheckString(L, argument);
+  Charge(L, static_cast<int64_t>(text.size() / 16));
+  return text.substr(0, text.find('\0'));
+}
+
 int FindOrMatch(lua_State* L, bool find) {
   const std::string_view subject = CheckString(L, 1);
-  std::string_view pattern = CheckString(L, 2);
+  std::string_view pattern = CheckPattern(L, 2);
   size_t at = StartArg(L, 3, subject.size());
-  Charge(L, static_cast<int64_t>(pattern.size() / 2));
+  const std::string_view text = StringAt(L, 2);
+  Charge(L, static_cast<int64_t>(text.size() / 2));
   if (find && (lua_toboolean(L, 4) != 0 || IsPlain(pattern))) {
-    const size_t found = FindPlain(subject, pattern, at);
+    const size_t found = FindPlain(subject, text, at);
     Charge(L, static_cast<int64_t>((std::min(found, subject.size()) - at) / 8));
     if (found == std::string_view::npos) {
       lua_pushnil(L);
       return 1;
     }
     lua_pushinteger(L, static_cast<lua_Integer>(found) + 1);
-    lua_pushinteger(L, static_cast<lua_Integer>(found + pattern.size()));
+    lua_pushinteger(L, static_cast<lua_Integer>(found + text.size()));
     return 2;
   }
   const bool anchored = pattern.starts_with('^');
@@ -552,7 +560,8 @@ int NextMatch(lua_State* L) {
 
 int MatchAll(lua_State* L) {
   CheckString(L, 1);
-  CheckString(L, 2);
+  PushString(L, CheckPattern(L, 2));
+  lua_replace(L, 2);
   lua_settop(L, 2);
   lua_pushinteger(L, 0);
   lua_pushcclosure(L, NextMatch, 3);
@@ -608,7 +617,7 @@ void AppendReplacement(lua_State* L, int type, const PatternMatch& match, std::s
 
 int Replace(lua_State* L) {
   const std::string_view subject = CheckString(L, 1);
-  std::string_view pattern = CheckString(L, 2);
+  std::string_view pattern = CheckPattern(L, 2);
   const int type = lua_type(L, 3);
   luaL_argcheck(
       L, type == LUA_TNUMBER || type == LUA_TSTRING || type == LUA_TFUNCTION || type == LUA_TTABLE,
@@ -675,6 +684,7 @@ int ChargeResult(lua_State* L) {
 // Implements string.dump. Returns only Lua's signature bytes, so that no bytecode leaves the interpreter.
 int Dump(lua_State* L) {
   luaL_checktype(L, 1, LUA_TFUNCTION);
+  if (lua_iscfunction(L, 1)) return luaL_error(L, "unable to dump given function");
   lua_pushliteral(L, LUA_SIGNATURE);
   return 1;
 }

@@ -105,6 +105,23 @@ TEST_F(LibrariesTest, Patterns) {
   EXPECT_EQ(Eval("string.find('abc', '(b')"), "unfinished capture");
 }
 
+TEST_F(LibrariesTest, PatternsEndAtNulButPlainTextDoesNot) {
+  EXPECT_EQ(Eval("string.match('abc', 'b\\0[')"), "b");
+  EXPECT_EQ(Eval("string.gmatch('abc', 'b\\0[')()"), "b");
+  EXPECT_EQ(Eval("string.gsub('abc', 'b\\0[', '-')"), "a-c 1");
+  EXPECT_EQ(Eval("string.find('ab\\0[', 'b\\0[')"), "2 4");
+}
+
+TEST_F(LibrariesTest, ErrorRepliesEndAtNul) {
+  EXPECT_EQ(Eval("redis.error_reply('a\\0 b').err"), "ERR a");
+}
+
+TEST_F(LibrariesTest, LoadReturnsErrorsOfItsReader) {
+  EXPECT_EQ(Eval("load(function() error('lost', 0) end)"), "nil lost");
+  EXPECT_EQ(Eval("load(function() return {} end)"),
+            "nil user_script:1: reader function must return a string");
+}
+
 TEST_F(LibrariesTest, Json) {
   EXPECT_EQ(Eval("cjson.encode({a = {}, b = {1, 2}})"), R"({"a":{},"b":[1,2]})");
   EXPECT_EQ(Eval("cjson.encode({[1] = 1, [3] = 2})"), "[1,null,2]");
@@ -143,6 +160,8 @@ TEST_F(LibrariesTest, MessagePack) {
 TEST_F(LibrariesTest, BitsAndStructures) {
   EXPECT_EQ(Eval("bit.tobit(2^40 + 5), bit.bnot(0), bit.rshift(-1, 28), bit.arshift(-8, 1)"),
             "5 -1 15 -4");
+  EXPECT_EQ(Eval("bit.tobit(2.5), bit.tobit(-1.5), bit.tobit(1/0), bit.tobit(1e308)"),
+            "2 -2 0 -2048145248");
   EXPECT_EQ(Eval("bit.tohex(255), bit.tohex(255, -4), bit.tohex(65535, -2147483648)"),
             "000000ff 00FF 0000FFFF");
   EXPECT_EQ(Eval("struct.unpack('>I2', 'ab')"), "24930 3");

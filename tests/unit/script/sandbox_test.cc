@@ -158,6 +158,7 @@ TEST_F(SandboxTest, ScriptsCannotEscape) {
         << name;
   }
   EXPECT_EQ(Run("return loadstring(string.dump(function() end))"), "$-1\r\n");
+  EXPECT_NE(Run("return string.dump(type)").find("unable to dump"), std::string::npos);
   EXPECT_EQ(Run("return loadstring('\\27Lua')"), "$-1\r\n");
   EXPECT_EQ(Run("local i = 0 return load(function() i = i + 1 return ({'\\27', 'Lua'})[i] end)"),
             "$-1\r\n");
@@ -351,7 +352,7 @@ TEST_F(SandboxTest, MemoryIsLimited) {
 
 TEST_F(SandboxTest, BuffersOfNestedLibraryCallsShareOneLimit) {
   budget_ = Interpreter::kBudget;
-  for (const std::string call : {"load(piece)", "string.gsub('abcdefghijk', '.', piece)"}) {
+  for (const std::string call : {"assert(load(piece))", "string.gsub('abcdefghijk', '.', piece)"}) {
     const std::string reply =
         Run("local big, depth = string.rep('x', 1e7), 0 local function nest() local n = 0 "
             "local function piece() n = n + 1 if n <= 10 then return big end "
