@@ -64,7 +64,19 @@ class Client:
         return [self.read() for _ in commands]
 
     def read(self):
-        line = self._line()
+        return self._parse(self._line())
+
+    def read_flat(self):
+        """Returns a RESP2 reply of any depth as a flat list: each array is its header line, followed by its items."""
+        items, remaining = [], 1
+        while remaining:
+            line = self._line()
+            is_array = line.startswith(b"*")
+            items.append(line if is_array else self._parse(line))
+            remaining += max(int(line[1:]), 0) - 1 if is_array else -1
+        return items
+
+    def _parse(self, line):
         kind, rest = line[:1], line[1:]
         if kind == b"+":
             return rest.decode(errors="replace")

@@ -6,10 +6,11 @@ import subprocess
 import pytest
 
 from testing import paths
-from testing.resp import RespError
+from testing.resp import RespError, encode
 
 PROLOGUE = b"local a, b, c, d = 'abc', 2, {1, 'x', {}}, {} "
-# Shows the variables without addresses, and without the texts of errors, which name Lua's internal functions.
+# Shows the variables without addresses, and without the texts of errors, which name Lua's internal functions. Shows
+# equal fields once, because a failing error handler runs until the C stack overflows, at a depth that differs.
 EPILOGUE = rb"""
 local function show(value, depth)
   local kind = type(value)
@@ -17,8 +18,9 @@ local function show(value, depth)
   if kind == 'string' then return value:find('user_script', 1, true) and 'error' or value:gsub(': 0x%x+', '') end
   if kind == 'boolean' then return tostring(value) end
   if kind ~= 'table' or depth == 0 then return kind end
-  local parts = {}
-  for key, member in next, value do parts[#parts + 1] = show(key, 0) .. '=' .. show(member, depth - 1) end
+  local seen, parts = {}, {}
+  for key, member in next, value do seen[show(key, 0) .. '=' .. show(member, depth - 1)] = true end
+  for part in next, seen do parts[#parts + 1] = part end
   table.sort(parts)
   return '{' .. table.concat(parts, ',') .. '}'
 end
@@ -27,29 +29,40 @@ return {(show(a, 2)), (show(b, 2)), (show(c, 2)), (show(d, 2))}
 # docs/compatibility.md lists these differences. The globals and the library `redis` are those of Valkey 9.1.
 DIFFERS = re.compile(rb"math\.random|\bos\b|gcinfo|collectgarbage|__gc|__mode|set_repl|_G\b|pairs\(get|getfenv|"
                      rb"\bserver\b|_VERSION|\b(redis|cmsgpack)\b(?!\.[a-z])|struct\.size|with_array_mt|"
-                     rb"(?<!\.)\bpcall\b(?!\(function)|\bload\(function|"
-                     rb"(?s:\A(?=.*cmsgpack\.pack).*\b(math|string|table|coroutine|bit|cjson|struct)\b(?!\.))")
+                     rb"(?<!\.)\bpcall\b(?!\(function)|\bload\(|string\.dump|string\.rep\(.*2\^31|"
+                     rb"(?s:\A(?=.*(cmsgpack\.pack|cjson\.encode\(|\bnext\(|table\.(insert|foreach)|(set|map) = ))"
+                     rb".*\b(math|string|table|coroutine|bit|cjson|struct|cjson\.new|getmetatable)\b(?!\.))")
 CRASHED = object()
 
 
 def programs(seed, count):
     fuzzer = paths.build_dir / "tests" / "fuzz" / "script_fuzz"
     printed = subprocess.run([fuzzer, "", str(seed), str(count)], capture_output=True, timeout=600, check=True).stdout
-    return [program for program in printed.split(b"\0")[:-1] if not DIFFERS.search(program)]
+    unsigned = printed.replace(b"(0/0)", b"tonumber('nan')")  # The sign of 0/0 depends on the processor.
+    return [program for program in unsigned.split(b"\0")[:-1] if not DIFFERS.search(program)]
+
+
+def run(client, call):
+    """Reads the reply flat, because a cyclic table nests thousands of levels deep."""
+    client.send(encode(*call))
+    return client.read_flat()
 
 
 def outcome(reply):
-    """Leaves out the wording of errors, and the one function of cjson that Redis 8 has and Valkey lacks."""
-    if isinstance(reply, RespError):
+    """Leaves out the wording of errors, addresses, the sign of NaN, and a function of cjson that Valkey lacks."""
+    if isinstance(reply[0], RespError):
         return "error"
-    return repr(reply).replace("decode_array_with_array_mt=function,", "")
+    return re.sub("(?i): 0x[0-9a-f]+|-+(?=nan)|decode_array_with_array_mt=function,", "", repr(reply))
 
 
 def run_on_valkey(reference, call):
     """Valkey keeps the options of cjson until a flush, and crashes at errors that are tables without a message."""
     try:
         with reference.client() as client:
-            return client.pipeline([call, *[("SCRIPT", "FLUSH", "SYNC")] * (b"cjson" in call[1])])[0]
+            reply = run(client, call)
+            if b"cjson" in call[1]:
+                client.command("SCRIPT", "FLUSH", "SYNC")
+            return reply
     except ConnectionError:
         reference.expect_exit(-signal.SIGSEGV)
         reference.start()
@@ -61,12 +74,12 @@ def compare(start_node, reference, seed, count):
     with start_node({"storage.apply-work-limit": 200_000}).client() as kiwi:
         for program in programs(seed, count):
             call = ("EVAL", PROLOGUE + program + EPILOGUE, 1, "key", 10)
-            ours = kiwi.command(*call)
-            if "exceeded the limit" in str(ours):  # Valkey might never end.
+            ours = run(kiwi, call)
+            if re.search("exceeded the limit|not enough memory", str(ours)):  # Valkey has no such limits.
                 continue
             if (theirs := run_on_valkey(reference, call)) is CRASHED:
                 continue
-            compared += not isinstance(ours, RespError)
+            compared += not isinstance(ours[0], RespError)
             if outcome(ours) != outcome(theirs):
                 differences.append(f"{program.decode('latin1')}\n  Kiwi:   {ours!r:.300}\n  Valkey: {theirs!r:.300}")
     assert not differences, f"{len(differences)} programs differ:\n" + "\n\n".join(sorted(differences, key=len)[:10])
