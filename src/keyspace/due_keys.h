@@ -52,14 +52,16 @@ class DueKeys {
   void Met(int db, std::string_view key, int64_t expire_at_ms, int64_t entry_ms);
 
   // Returns true if an object has expired since the last entry.
-  bool any() const { return any_; }
+  bool any() const { return overdue_ms_ >= 0; }
+  // Returns how long ago the first of those objects expired, or -1 if there is none.
+  int64_t overdue_ms() const { return overdue_ms_; }
   // The recorded keys, including any that had expired before the last entry.
   const std::vector<Key>& expired() const { return expired_; }
 
  private:
   Clock* const running_;
   int64_t now_ms_ = -1;
-  bool any_ = false;
+  int64_t overdue_ms_ = -1;
   size_t bytes_ = 0;
   std::vector<Key> expired_;
 };

@@ -496,7 +496,9 @@ std::string Admission::CheckSession(Batch& batch, const Command& command, Args a
 std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
   // A read after a pending write runs at or after that write's log position, so it needs no proof of freshness.
   if (batch.has_pending_writes()) return std::nullopt;
-  if (IsFreshEnough(batch)) {
+  // A read whose deletion of expired keys was lost needs a leader to try again, whatever its bound.
+  if (IsFreshEnough(batch) &&
+      (request.expiry_failures == 0 || batch.pass.read_grant >= ReadGrant::kQuorum)) {
     // The node may have applied a change of users since Admit. The next pass then admits the request again.
     if (batch.session().login.is_current()) return std::nullopt;
     return Step::kEndPass;

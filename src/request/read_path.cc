@@ -280,12 +280,16 @@ bool ReadPath::MustExpireFirst(const Batch& batch, const Request& request,
 }
 
 // A read waits for deletions only once, because keys that keep expiring could otherwise delay it forever. It does not
-// wait while the log has failed: the replicated clock then stands still, and the keys stay readable. Nor does a read
-// that accepts stale data wait, because it must work without a leader.
+// wait while the log has failed: the replicated clock then stands still, and the keys stay readable. A read that
+// accepts stale data must work without a leader, so it waits only for a key that expired before its bound. Such a key
+// can exist in a state that lacks no write, for example just after a restart of all nodes.
 bool ReadPath::MayExpire(const Batch& batch, const Request& request,
                          const keyspace::DueKeys& due) const {
-  return !due.expired().empty() && !request.expiry_proposed && !node_->storage_failed() &&
-         batch.session().consistency().level == commands::ReadLevel::kLinearizable;
+  if (due.expired().empty() || request.expiry_proposed || node_->storage_failed()) return false;
+  const commands::ReadConsistency wanted = batch.session().consistency();
+  return wanted.level == commands::ReadLevel::kLinearizable ||
+         (wanted.level == commands::ReadLevel::kBounded &&
+          due.overdue_ms() > wanted.max_staleness_ms);
 }
 
 Step ReadPath::ExpireFirst(Batch& batch, Request& request, const keyspace::DueKeys& due) {

@@ -28,6 +28,11 @@ def followers(cluster):
     return leader, [n for n in cluster.servers if n is not leader]
 
 
+def unix_ms(client):
+    seconds, microseconds = client.command("TIME")
+    return int(seconds) * 1000 + int(microseconds) // 1000
+
+
 def cut_off(cluster, node):
     others = [n for n in cluster.servers if n is not node]
     for other in others:
@@ -84,6 +89,27 @@ def test_a_connection_sees_its_own_writes(cluster):
                                        ("CLIENT", "CONSISTENCY", "LINEARIZABLE"), ("GET", "theirs")])
             assert replies[1] is None or int(replies[1]) <= i, replies
             assert replies[3] == str(i).encode(), "a linearizable read behind one of any age"
+
+
+def test_a_bounded_read_sees_no_key_that_expired_before_its_bound(cluster):
+    """Without active expiry the replicated clock lags, as it does just after a restart of all nodes."""
+    _, (node, _) = followers(cluster)
+    for server in cluster.servers:
+        ok(server.command("DEBUG", "SET-ACTIVE-EXPIRE", 0))
+    with node.client() as client:
+        ok(client.command("CLIENT", "CONSISTENCY", "BOUNDED", 50))
+        expiry_ms = unix_ms(client) + 100
+        ok(client.command("SET", "session", "v", "PXAT", expiry_ms))
+        # The margin allows for a follower's clock that steps back to the leader's.
+        wait_until("the bound has passed", lambda: unix_ms(client) > expiry_ms + 50 + 300)
+        assert client.command("GET", "session") is None
+
+        ok(client.command("CLIENT", "CONSISTENCY", "BOUNDED", 86_400_000))
+        ok(client.command("SET", "session", "v", "PX", 200))
+        ok(client.command("GET", "session"))
+        cut_off(cluster, node)
+        wait_until("the key is due", lambda: ok(client.command("PTTL", "session")) <= 1)
+        ok(client.command("GET", "session"))  # Within its bound, a read needs no leader.
 
 
 @pytest.mark.slow
