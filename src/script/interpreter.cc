@@ -87,7 +87,7 @@ int OnError(lua_State* L) {
 std::string FieldText(lua_State* L, const char* name) {
   lua_pushstring(L, name);
   lua_rawget(L, -2);
-  std::string text = lua_isstring(L, -1) ? std::string(StringAt(L, -1)) : std::string();
+  std::string text(lua_isstring(L, -1) ? UpToNul(StringAt(L, -1)) : "");
   lua_pop(L, 1);
   return text;
 }

@@ -517,12 +517,12 @@ void CheckAtMost(lua_State* L, int arguments) {
 
 int IntegerOption(lua_State* L, int argument, int* value, int min, int max) {
   if (!lua_isnoneornil(L, argument)) {
-    const lua_Integer wanted = luaL_checkinteger(L, argument);
+    const int wanted = luaL_checkint(L, argument);
     if (wanted < min || wanted > max) {
       const char* const text = lua_pushfstring(L, "expected integer between %d and %d", min, max);
       return luaL_argerror(L, argument, text);
     }
-    *value = static_cast<int>(wanted);
+    *value = wanted;
   }
   lua_pushinteger(L, *value);
   return 1;

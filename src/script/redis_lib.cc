@@ -144,7 +144,7 @@ int ErrorReply(lua_State* L) {
   std::string_view text = StringAt(L, 1);
   Charge(L, static_cast<int64_t>(text.size() / 2));
   if (text.starts_with('-')) text.remove_prefix(1);
-  text = text.substr(0, text.find('\0'));
+  text = UpToNul(text);
   text = text.substr(0, text.find_last_not_of("\r\n") + 1);
   // A single word has no error code, so add one.
   if (text.find(' ') != std::string_view::npos) return ReplyTable(L, "err", text);

@@ -226,9 +226,9 @@ void ValueWriter::Write() {
 // tables.
 bool ValueWriter::SpecialTable() {
   if (Has("err", LUA_TSTRING)) {
-    reply_.Error(StringAt(L_, -1));
+    reply_.Error(UpToNul(StringAt(L_, -1)));
   } else if (Has("ok", LUA_TSTRING)) {
-    reply_.Simple(OneLine(StringAt(L_, -1)));
+    reply_.Simple(OneLine(UpToNul(StringAt(L_, -1))));
   } else if (Has("double", LUA_TNUMBER)) {
     reply_.Double(CanonicalNumber(lua_tonumber(L_, -1)));
   } else if (Has("big_number", LUA_TSTRING)) {
@@ -250,7 +250,7 @@ bool ValueWriter::SpecialTable() {
       lua_pop(L_, 1);
       return false;
     }
-    std::string format(StringAt(L_, -1));
+    std::string format(UpToNul(StringAt(L_, -1)));
     format.resize(3, ' ');
     reply_.Verbatim(text, format);
     lua_pop(L_, 1);

@@ -82,6 +82,8 @@ inline std::string_view StringAt(lua_State* L, int index) {
   const char* const bytes = lua_tolstring(L, index, &size);
   return {bytes, size};
 }
+// Returns `text` up to its first NUL, as Redis and Lua read a C string.
+inline std::string_view UpToNul(std::string_view text) { return text.substr(0, text.find('\0')); }
 inline std::string_view CheckString(lua_State* L, int argument) {
   size_t size = 0;
   const char* const bytes = luaL_checklstring(L, argument, &size);

@@ -496,7 +496,7 @@ size_t FindPlain(std::string_view subject, std::string_view text, size_t from) {
 std::string_view CheckPattern(lua_State* L, int argument) {
   const std::string_view text = CheckString(L, argument);
   Charge(L, static_cast<int64_t>(text.size() / 16));
-  return text.substr(0, text.find('\0'));
+  return UpToNul(text);
 }
 
 int FindOrMatch(lua_State* L, bool find) {
@@ -624,7 +624,7 @@ int Replace(lua_State* L) {
       3, "string/function/table expected");
   const bool anchored = pattern.starts_with('^');
   if (anchored) pattern.remove_prefix(1);
-  const lua_Integer most = luaL_optinteger(L, 4, static_cast<lua_Integer>(subject.size()) + 1);
+  const int most = luaL_optint(L, 4, static_cast<lua_Integer>(subject.size()) + 1);
   std::string out;
   lua_Integer count = 0;
   size_t at = 0;

@@ -1,4 +1,5 @@
 """Programs from the grammar of tests/fuzz/script_fuzz.cc give the same results in Kiwi and in Valkey."""
+import itertools
 import re
 import signal
 import subprocess
@@ -26,16 +27,22 @@ local function show(value, depth)
 end
 return {(show(a, 2)), (show(b, 2)), (show(c, 2)), (show(d, 2))}
 """
-# docs/compatibility.md lists these differences. The globals and the library `redis` are those of Valkey 9.1.
-DIFFERS = re.compile(rb"math\.random|\bos\b|gcinfo|collectgarbage|__gc|__mode|set_repl|_G\b|pairs\(get|getfenv|"
-                     rb"\bserver\b|_VERSION|\b(redis|cmsgpack)\b(?!\.[a-z])|struct\.size|with_array_mt|"
-                     rb"(?<!\.)\bpcall\b(?!\(function)|\bload\(|string\.dump|string\.rep\(.*2\^31|"
-                     rb"(?s:\A(?=.*(cmsgpack\.pack|cjson\.encode\(|\bnext\(|table\.(insert|foreach)|(set|map) = ))"
-                     rb".*\b(math|string|table|coroutine|bit|cjson|struct|cjson\.new|getmetatable)\b(?!\.))")
+# The differences that docs/compatibility.md lists. Programs that match are not compared.
+DIFFERS = re.compile(b"|".join([
+    # Functions that Kiwi makes deterministic.
+    rb"math\.random|\bos\b|gcinfo|collectgarbage|__gc|__mode|set_repl",
+    # The globals and the library `redis` are those of Valkey 9.1, and cjson has an option of Redis 8.
+    rb"_G\b|pairs\(get|getfenv|\bserver\b|_VERSION|\b(redis|cmsgpack)\b(?!\.[a-z])|with_array_mt",
+    # Stricter errors, no bytecode, and the memory limit.
+    rb"struct\.size|(?<!\.)\bpcall\b(?!\(function)|\bload\(|string\.dump|string\.rep\(.*2\^31",
+    # A program that enumerates or serializes a table, and uses a library as a value.
+    rb"(?s:\A(?=.*(cmsgpack\.pack|cjson\.encode\(|\bnext\(|table\.(insert|foreach)|(set|map) = ))"
+    rb".*\b(math|string|table|coroutine|bit|cjson|struct|cjson\.new|getmetatable)\b(?!\.))",
+]))
 CRASHED = object()
 
 
-def programs(seed, count):
+def random_programs(seed, count):
     fuzzer = paths.build_dir / "tests" / "fuzz" / "script_fuzz"
     printed = subprocess.run([fuzzer, "", str(seed), str(count)], capture_output=True, timeout=600, check=True).stdout
     unsigned = printed.replace(b"(0/0)", b"tonumber('nan')")  # The sign of 0/0 depends on the processor.
@@ -69,10 +76,10 @@ def run_on_valkey(reference, call):
         return CRASHED
 
 
-def compare(start_node, reference, seed, count):
+def compare(start_node, reference, programs, finished_min):
     compared, differences = 0, []
     with start_node({"storage.apply-work-limit": 200_000}).client() as kiwi:
-        for program in programs(seed, count):
+        for program in programs:
             call = ("EVAL", PROLOGUE + program + EPILOGUE, 1, "key", 10)
             ours = run(kiwi, call)
             if re.search("exceeded the limit|not enough memory", str(ours)):  # Valkey has no such limits.
@@ -83,13 +90,36 @@ def compare(start_node, reference, seed, count):
             if outcome(ours) != outcome(theirs):
                 differences.append(f"{program.decode('latin1')}\n  Kiwi:   {ours!r:.300}\n  Valkey: {theirs!r:.300}")
     assert not differences, f"{len(differences)} programs differ:\n" + "\n\n".join(sorted(differences, key=len)[:10])
-    assert compared > count / 20, "too few programs run to their end"
+    assert compared > finished_min, "too few programs run to their end"
 
 
 def test_a_sample_of_programs_agrees_with_valkey(start_node, reference):
-    compare(start_node, reference, seed=1, count=2000)
+    compare(start_node, reference, random_programs(seed=1, count=2000), finished_min=100)
+
+
+def test_integer_arguments_are_converted_as_in_valkey(start_node, reference):
+    """Lua's libraries cut some arguments to 32 bits and others to 64, which random programs rarely notice."""
+    calls = [b"cjson.encode_sparse_array(true, %s)", b"cjson.encode_sparse_array(true, 1, %s)",
+             b"cjson.encode_max_depth(%s)", b"cjson.decode_max_depth(%s)", b"cjson.encode_number_precision(%s)",
+             b"cmsgpack.unpack_one(a, %s)", b"cmsgpack.unpack_limit(a, %s)", b"cmsgpack.unpack_limit(a, 1, %s)",
+             b"struct.unpack('b', a, %s)", b"a:gsub('.', 'x', %s)", b"a:find('.', %s)", b"a:match('.', %s)",
+             b"a:sub(%s)", b"a:byte(%s)", b"select(%s, 1, 2)", b"unpack(c, 1, %s)", b"table.concat({1, 2}, '', %s)",
+             b"tonumber('11', %s)", b"math.ldexp(1, %s)", b"bit.tohex(255, %s)"]
+    numbers = [b"-1", b"0", b"0.5", b"2", b"2^31", b"-2^31", b"2^32", b"2^32 + 2", b"2^53", b"2^63", b"1/0", b"-1/0"]
+    programs = [b"a, b, c = " + call % number for call in calls for number in numbers]
+    compare(start_node, reference, programs, finished_min=100)
+
+
+def test_special_replies_with_control_characters_agree_with_valkey(start_node, reference):
+    scripts = [b"return {ok = ARGV[1]}", b"return {err = 'ERR ' .. ARGV[1]}", b"return {big_number = ARGV[1]}",
+               b"return redis.status_reply(ARGV[1])", b"return redis.error_reply(ARGV[1])",
+               b"error({err = 'ERR ' .. ARGV[1]})"]
+    with start_node().client() as kiwi, reference.client() as valkey:
+        for script, text in itertools.product(scripts, [b"a\0b", b"a\r\nb"]):
+            call = ("EVAL", script, 0, text)
+            assert run(kiwi, call) == run(valkey, call), call
 
 
 @pytest.mark.soak
 def test_many_programs_agree_with_valkey(start_node, reference, seed):
-    compare(start_node, reference, seed, count=30_000)
+    compare(start_node, reference, random_programs(seed, count=30_000), finished_min=1500)

@@ -446,6 +446,11 @@ TEST_F(SandboxTest, ConvertsReplies) {
   EXPECT_TRUE(deep.ends_with("-ERR reached lua stack limit\r\n"));
 }
 
+TEST_F(SandboxTest, TheFormatOfAVerbatimStringEndsAtNul) {
+  EXPECT_EQ(Run("return {verbatim_string = {format = 'a\\0b', string = 'x'}}", 3),
+            "=5\r\na  :x\r\n");
+}
+
 TEST_F(SandboxTest, LibrariesRegisterFunctions) {
   std::vector<Function> functions;
   const Program library{.id = ++id_,
