@@ -496,9 +496,7 @@ std::string Admission::CheckSession(Batch& batch, const Command& command, Args a
 std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
   // A read after a pending write runs at or after that write's log position, so it needs no proof of freshness.
   if (batch.has_pending_writes()) return std::nullopt;
-  // A read whose deletion of expired keys was lost needs a leader to try again, whatever its bound.
-  if (IsFreshEnough(batch) &&
-      (request.expiry_failures == 0 || batch.pass.read_grant >= ReadGrant::kQuorum)) {
+  if (IsFreshEnough(batch, request)) {
     // The node may have applied a change of users since Admit. The next pass then admits the request again.
     if (batch.session().login.is_current()) return std::nullopt;
     return Step::kEndPass;
@@ -518,12 +516,14 @@ std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
 // Returns true if this node's data are fresh enough for the batch's reads. All its requests arrived before it began, so
 // one proof by lease or quorum serves them all. ReadGrant::kWeak is not reused, because CLIENT CONSISTENCY may change
 // the connection's demands within the batch.
-bool Admission::IsFreshEnough(Batch& batch) const {
+bool Admission::IsFreshEnough(Batch& batch, const Request& request) const {
   if (batch.pass.read_grant >= ReadGrant::kQuorum) return true;
   if (node_->ReadAllowed()) {
     batch.pass.read_grant = ReadGrant::kLease;
     return true;
   }
+  // A read whose deletion of expired keys was lost needs a leader to try again, whatever its bound.
+  if (request.expiry_failures > 0) return false;
   const commands::ReadConsistency wanted = batch.session().consistency();
   const bool allowed = wanted.level == commands::ReadLevel::kAny ||
                        (wanted.level == commands::ReadLevel::kBounded &&

@@ -269,7 +269,7 @@ class Admission {
   std::optional<Step> Place(Batch& batch, Request& request);
   bool MayLackSlotMap() const;
   Step AwaitSlots(Batch& batch, Request& request);
-  bool IsFreshEnough(Batch& batch) const;
+  bool IsFreshEnough(Batch& batch, const Request& request) const;
 
   raft::Node* const node_;
   Authorizer* const authorizer_;

@@ -91,18 +91,29 @@ def test_a_connection_sees_its_own_writes(cluster):
             assert replies[3] == str(i).encode(), "a linearizable read behind one of any age"
 
 
-def test_a_bounded_read_sees_no_key_that_expired_before_its_bound(cluster):
+def expire_before_bound(cluster, client, key, bound_ms):
     """Without active expiry the replicated clock lags, as it does just after a restart of all nodes."""
-    _, (node, _) = followers(cluster)
     for server in cluster.servers:
         ok(server.command("DEBUG", "SET-ACTIVE-EXPIRE", 0))
+    ok(client.command("CLIENT", "CONSISTENCY", "BOUNDED", bound_ms))
+    ok(client.command("SET", key, "v", "PX", 100))
+    expiry_ms = unix_ms(client) + 100
+    # The margin allows for a follower's clock that steps back to the leader's.
+    wait_until("the bound has passed", lambda: unix_ms(client) > expiry_ms + bound_ms + 300)
+
+
+def test_a_bounded_read_sees_no_key_that_expired_before_its_bound(cluster):
+    _, (node, _) = followers(cluster)
+    get = ("GET", "session")
+    reads = [([get], None),
+             ([("MULTI",), get, ("EXEC",)], [None]),
+             ([("EVAL_RO", "return redis.call('GET', KEYS[1])", 1, "session")], None),
+             # A key that has expired before WATCH does not abort the transaction.
+             ([("WATCH", "session"), ("MULTI",), ("SET", "other", 1), ("EXEC",)], ["OK"])]
     with node.client() as client:
-        ok(client.command("CLIENT", "CONSISTENCY", "BOUNDED", 50))
-        expiry_ms = unix_ms(client) + 100
-        ok(client.command("SET", "session", "v", "PXAT", expiry_ms))
-        # The margin allows for a follower's clock that steps back to the leader's.
-        wait_until("the bound has passed", lambda: unix_ms(client) > expiry_ms + 50 + 300)
-        assert client.command("GET", "session") is None
+        for commands, expected in reads:
+            expire_before_bound(cluster, client, "session", bound_ms=50)
+            assert client.pipeline(commands)[-1] == expected, commands
 
         ok(client.command("CLIENT", "CONSISTENCY", "BOUNDED", 86_400_000))
         ok(client.command("SET", "session", "v", "PX", 200))
@@ -110,6 +121,16 @@ def test_a_bounded_read_sees_no_key_that_expired_before_its_bound(cluster):
         cut_off(cluster, node)
         wait_until("the key is due", lambda: ok(client.command("PTTL", "session")) <= 1)
         ok(client.command("GET", "session"))  # Within its bound, a read needs no leader.
+
+
+@pytest.mark.slow
+def test_a_bounded_read_that_cannot_delete_an_expired_key_is_refused(cluster):
+    _, (node, _) = followers(cluster)
+    with node.client() as client:
+        expire_before_bound(cluster, client, "session", BOUND_MS)
+        cut_off(cluster, node)
+        reply = client.command("GET", "session")
+        assert isinstance(reply, RespError) and reply.startswith("MASTERDOWN "), reply
 
 
 @pytest.mark.slow
