@@ -133,9 +133,13 @@ def test_a_live_migration_loses_nothing(peer, forbidden, start_cluster, seed, ch
     assert writer.call("CONFIG", "SET", "notify-keyspace-events", "EA") == "+OK"
     assert writer.call("ACL", "SETUSER", "default", *forbidden.split()) == "+OK"
 
+    # Valkey 9.1 can hang on a pipeline that continues after a blocking command (valkey-io/valkey#4531).
+    pipeline_size = 1 if peer == "valkey" else 50
+
     def write():
         for _ in range(10):
-            random_commands(writer, generator, 50)
+            for _ in range(50 // pipeline_size):
+                random_commands(writer, generator, pipeline_size)
             for command in newer_commands(chance):
                 writer.call(*command)
 
