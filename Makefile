@@ -137,11 +137,12 @@ tcl-valkey: test-deps programs ## run Valkey 9.1's suite and count the passes (U
 	@deps/reference.sh 9.1
 	@$(TCL) --tcl-suite=9.1 --tcl-mode=$(or $(MODE),standalone)
 
+coverage: COVERED = unit_$(firstword $(subst /, ,$(ONLY)))
 coverage: test-deps ## measure the coverage of the unit tests and the simulator (ONLY=raft/core)
 	@$(CONFIGURE) coverage
-	@$(NINJA) build-coverage kiwi-sim $(if $(ONLY),unit_$(subst /,_,$(ONLY)),unit_tests)
+	@$(NINJA) build-coverage kiwi-sim $(if $(ONLY),$(COVERED),unit_tests)
 	@find build-coverage -name '*.gcda' -delete
-	@$(CTEST) build-coverage -L unit $(if $(ONLY),-R '^unit_$(subst /,_,$(ONLY))$$')
+	@$(CTEST) build-coverage -L unit $(if $(ONLY),-R '^$(COVERED)$$')
 	@build-coverage/tests/sim/kiwi-sim --seeds 200 --events 5000
 	@utils/coverage.py --build build-coverage --lines-min src/raft/core/=95 $(if $(ONLY),--only src/$(ONLY)/ --files --missing)
 

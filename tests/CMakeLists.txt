@@ -30,26 +30,27 @@ function(kiwi_unit_test name)
   set_tests_properties(${name} PROPERTIES LABELS unit)
 endfunction()
 
+# Programs that use the server's commands or options link this.
+add_library(kiwi_test_tables OBJECT testing/tables.cc)
+target_link_libraries(kiwi_test_tables PUBLIC kiwi_server)
+
+# The folders that have commands test them through this harness.
+add_library(kiwi_command_harness STATIC unit/commands/harness.cc)
+target_link_libraries(kiwi_command_harness PUBLIC kiwi_commands kiwi_testing)
+target_precompile_headers(kiwi_command_harness REUSE_FROM kiwi_test_main)
+
 # tests/unit mirrors src: the tests of kiwi_<folder> form the program unit_<folder>.
 get_property(folders GLOBAL PROPERTY KIWI_FOLDERS)
 foreach(folder IN LISTS folders)
   file(GLOB exists CONFIGURE_DEPENDS unit/${folder})
   if(exists)
-    string(REPLACE "/" "_" name ${folder})
-    kiwi_unit_test(unit_${name} LIBRARIES kiwi_${name})
-    kiwi_add_sources(unit_${name} unit/${folder})
+    kiwi_unit_test(unit_${folder} LIBRARIES kiwi_${folder})
+    kiwi_add_sources(unit_${folder} unit/${folder})
+    if(NOT folder MATCHES "^(base|storage|net|keyspace|raft)$")
+      target_link_libraries(unit_${folder} PRIVATE kiwi_command_harness kiwi_test_tables)
+    endif()
   endif()
 endforeach()
-
-# The folders that have commands test them through the harness of unit/commands.
-add_library(kiwi_command_harness STATIC unit/commands/harness.cc)
-target_link_libraries(kiwi_command_harness PUBLIC kiwi_commands kiwi_testing)
-target_precompile_headers(kiwi_command_harness REUSE_FROM kiwi_test_main)
-foreach(folder acl connection membership pubsub request server sharding)
-  target_link_libraries(unit_${folder} PRIVATE kiwi_command_harness)
-endforeach()
-# The snapshot tests run an engine and restore backups.
-target_link_libraries(unit_datadir PRIVATE kiwi_backup)
 
 add_subdirectory(chaos)
 add_subdirectory(fuzz)

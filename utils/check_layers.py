@@ -1,10 +1,9 @@
 #!/usr/bin/env python3
-"""Checks every #include "folder/..." under src/ against utils/layers.txt, and that neither the top folders nor
-the modules of some folders include each other in a cycle.
+"""Checks every #include "folder/..." under src/ against utils/layers.txt, that the table has no cycle between the
+top-level folders, and that the modules of some folders do not include each other in a cycle.
 
 Prints one line for each include that the table does not allow, and for each cycle; exits 1 if there is any.
 """
-import fnmatch
 import pathlib
 import re
 import sys
@@ -67,11 +66,19 @@ def find_cycle(modules):
     return next(filter(None, (visit(name, []) for name in modules)), [])
 
 
+def upward_rules(layers):
+    """Yields a problem for each row that allows a top-level folder which is listed after the row's own."""
+    order = [folder for folder in layers if "/" not in folder]
+    for folder, allowed in layers.items():
+        for name in allowed:
+            if order.index(name.split("/")[0]) > order.index(folder.split("/")[0]):
+                yield f"utils/layers.txt: {folder} may not depend on {name}, which is listed after it"
+
+
 def check(root=ROOT):
     layers = read_layers(root / "utils" / "layers.txt")
-    problems = []
+    problems = list(upward_rules(layers))
     src = root / "src"
-    tops = {}
     for path in sorted(src.rglob("*")):
         if path.suffix not in (".cc", ".h"):
             continue
@@ -85,17 +92,12 @@ def check(root=ROOT):
             if not match:
                 continue
             where = f"src/{name}:{number}"
-            tops.setdefault(name.split("/")[0], set()).add(match[1].split("/")[0])
-            target = layer_of(match[1], layers)
-            if target is None:
+            if layer_of(match[1], layers) is None:
                 problems.append(f'{where}: "{match[1]}" names no folder of utils/layers.txt')
             elif not (src / match[1]).exists():
                 problems.append(f'{where}: there is no src/{match[1]}')
-            elif target not in (own, "base") and not any(
-                    fnmatch.fnmatchcase(target, pattern) for pattern in layers[own]):
-                problems.append(f"{where}: {own} may not include {target} ({match[1]})")
-    if cycle := find_cycle(tops):
-        problems.append("src: folders include each other in a cycle: " + " -> ".join(cycle + cycle[:1]))
+            elif not match[1].startswith(tuple(f"{folder}/" for folder in (own, "base", *layers[own]))):
+                problems.append(f"{where}: {own} may not include {match[1]}")
     for folder in WITHOUT_CYCLES:
         if cycle := find_cycle(read_modules(src / folder)):
             chain = " -> ".join(cycle + cycle[:1])

@@ -37,7 +37,7 @@ def test_allowed_includes_pass(layer_problems):
 
 
 @pytest.mark.parametrize("name, include, problem", [
-    ("commands/a.cc", "net/loop.h", "src/commands/a.cc:1: commands may not include net"),
+    ("commands/a.cc", "net/loop.h", "src/commands/a.cc:1: commands may not include net/loop.h"),
     ("base/a.cc", "nowhere/a.h", "names no folder"),
     ("base/a.cc", "base/gone.h", "there is no"),
     ("extra/a.cc", "base/status.h", "has no row"),
@@ -54,9 +54,10 @@ def test_a_cycle_of_modules_is_named(layer_problems):
     assert "b -> a -> b" in found
 
 
-def test_a_cycle_of_folders_is_named(layer_problems):
-    assert not layer_problems("request/a.h", "net/loop.h")
-    assert any("net -> request -> net" in found for found in layer_problems("net/b.cc", "request/a.h"))
+def test_a_rule_that_points_upward_is_named():
+    assert not list(check_layers.upward_rules({"net": [], "request": ["net/resp"]}))
+    [found] = check_layers.upward_rules({"net": [], "request": [], "net/resp": ["request"]})
+    assert "net/resp may not depend on request" in found
 
 
 def test_unfinished_work_and_paths_of_a_machine_are_found():

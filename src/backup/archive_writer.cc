@@ -7,7 +7,7 @@
 
 #include "backup/frame.h"
 #include "base/coding.h"
-#include "identity/view.h"
+#include "raft/identity/view.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::backup {

@@ -23,7 +23,7 @@ Status WriteClone(const request::EngineOptions& options, const RestoreSource& so
   if (users != nullptr) {
     const std::vector<std::string> args = acl::MakeUsersCommand(acl::kFileUsersCommand, *users);
     std::string unused;
-    protocol::ReplyWriter reply(&unused, 2);
+    resp::ReplyWriter reply(&unused, 2);
     acl::ApplyUsersCommand(image.keyspace().records(),
                            std::vector<std::string_view>(args.begin(), args.end()), reply);
   }

@@ -7,13 +7,13 @@
 #include <memory>
 #include <string>
 
-#include "acl/users.h"
 #include "backup/archive_service.h"
 #include "backup/key_rotation.h"
 #include "backup/restore.h"
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/status.h"
+#include "commands/acl/users.h"
 #include "config/option.h"
 #include "datadir/snapshot_keeper.h"
 #include "keyspace/lazy_free.h"

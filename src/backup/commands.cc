@@ -4,15 +4,15 @@
 #include <vector>
 
 #include "backup/backup.h"
+#include "base/metrics/report.h"
 #include "base/numbers.h"
+#include "cluster/shards/sharding.h"
 #include "commands/core/args.h"
 #include "commands/core/operator_commands.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
-#include "metrics/report.h"
 #include "request/thread_state.h"
-#include "sharding/sharding.h"
 
 namespace kiwi::commands {
 namespace {
@@ -131,10 +131,10 @@ void FetchBackup(Context& ctx) {
     return ctx.reply.Error("ERR backup failed: " + std::string(piece.status().message()));
   }
   if (piece->bytes.empty()) ctx.server->backups->archive.NoteBackup();
-  const shard::ShardId own =
-      ctx.server->sharding != nullptr ? ctx.server->sharding->id() : shard::kNoShard;
+  const shards::ShardId own =
+      ctx.server->sharding != nullptr ? ctx.server->sharding->id() : shards::kNoShard;
   std::vector<MapEntry> entries = {{"index", piece->index}, {"term", piece->term}};
-  if (own != shard::kNoShard) entries.emplace(entries.begin(), "shard", own);
+  if (own != shards::kNoShard) entries.emplace(entries.begin(), "shard", own);
   ReplyMap(ctx.reply, entries, /*further=*/1);
   ctx.reply.Bulk("piece");
   ctx.reply.Bulk(piece->bytes);

@@ -25,7 +25,7 @@ struct RestoreSource {
 class Image {
  public:
   // Reads and verifies the whole source. It fails if a file is damaged, a key is missing, or the data need more than
-  // `feature_level`. For an archive, the caller must have called script::ReserveApplyInterpreter.
+  // `feature_level`. For an archive, the caller must have called lua::ReserveApplyInterpreter.
   static Result<Image> Load(const RestoreSource& source, const Keys& keys, uint64_t feature_level,
                             Clock* clock);
 

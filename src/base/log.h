@@ -3,7 +3,7 @@
 //
 //   KIWI_LOG(kInfo, "checkpoint done applied={} keys={}", index, keys);
 //
-// Each folder of src/ is a module with its own level. A disabled line costs one load from a fixed
+// Each top-level folder of src/ is a module with its own level. A disabled line costs one load from a fixed
 // address.
 #pragma once
 
@@ -29,11 +29,8 @@ enum class LogFormat : uint8_t { kText, kJson };
 
 // The folders of src/; lines of other files count as "other".
 inline constexpr auto kLogModules = std::to_array<std::string_view>(
-    {"other",       "acl",      "backup",  "base",     "client",    "commands", "config",
-     "connection",  "ctl",      "datadir", "fault",    "identity",  "keyspace", "membership",
-     "memory",      "metrics",  "net",     "protocol", "pubsub",    "raft",     "rdb",
-     "replication", "request",  "runtime", "script",   "scripting", "sentinel", "server",
-     "shard",       "sharding", "stats",   "storage",  "tls"});
+    {"other", "backup", "base", "clients", "cluster", "commands", "config", "ctl", "datadir",
+     "keyspace", "monitoring", "net", "raft", "request", "server", "storage"});
 using LogLevels = std::array<LogLevel, kLogModules.size()>;
 
 // Returns the index in kLogModules for a source file.

@@ -36,7 +36,7 @@ template <typename Run>
 // Tells a function whether its thread may block on a contended lock, on the disk, or on long work.
 // Net loops must not block, nor may a thread that holds keyspace stripes (ThreadMayBlock).
 //
-// MayBlock describes the thread, not the work. Slow work is marked by runtime::Affinity for a task, and by
+// MayBlock describes the thread, not the work. Slow work is marked by scheduler::Affinity for a task, and by
 // raft::Proposal::slow for a write.
 enum class MayBlock : bool { kNo, kYes };
 

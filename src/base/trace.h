@@ -67,7 +67,7 @@ std::vector<TraceLine> FindTrace(std::string_view id);
 
 // --- spans ---
 //
-// OpenTelemetry spans, and the queue in which they wait for the exporter (metrics/otlp_exporter.h).
+// OpenTelemetry spans, and the queue in which they wait for the exporter (monitoring/otlp_exporter.h).
 // A request yields spans if its trace id is a W3C traceparent:
 // https://www.w3.org/TR/trace-context/#traceparent-header
 

@@ -379,9 +379,12 @@ std::string VariableOf(const OptionSpec& row) {
   return name;
 }
 
+constinit FeatureOptions g_features;
+
 struct Table {
   Table() {
-    AddFeatureOptions(&builder);
+    KIWI_CHECK(g_features.add_rows != nullptr, "the program has not called server::InstallTables");
+    g_features.add_rows(&builder);
     builder.AddRows(UnimplementedRedisOptions());
     rows = builder.Build();
     for (size_t i = 0; i < rows.size(); ++i) {
@@ -578,8 +581,10 @@ std::optional<Conflict> FindConflict(std::span<const Value> values) {
         "Kiwi replicates by Raft and cannot be the replica of a Redis server; use raft.join to "
         "join other Kiwi nodes, or kiwi-ctl import to copy the data of Redis"};
   }
-  return FindFeatureConflict(values);
+  return g_features.find_conflict(values);
 }
+
+void SetFeatureOptions(FeatureOptions features) { g_features = features; }
 
 Result<Value> ParseNumber(const OptionSpec& row, int64_t number) {
   if (row.type == OptionType::kEvents) {

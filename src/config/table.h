@@ -40,10 +40,15 @@ class TableBuilder {
   std::deque<std::string> texts_;
 };
 
-// AddFeatureOptions and FindFeatureConflict are defined in server/options.cc, because only src/server knows all
-// features.
-void AddFeatureOptions(TableBuilder* table);
-std::optional<Conflict> FindFeatureConflict(std::span<const Value> values);
+// The options of Kiwi's features. They live in folders above this one, so the program supplies them
+// (server/tables.h).
+struct FeatureOptions {
+  void (*add_rows)(TableBuilder* table) = nullptr;
+  // Checks the rules that span several options, and returns the first violation.
+  std::optional<Conflict> (*find_conflict)(std::span<const Value> values) = nullptr;
+};
+// Call this before any other function of this file.
+void SetFeatureOptions(FeatureOptions features);
 
 // Returns the options of Redis and Valkey that no feature of Kiwi implements.
 Rows UnimplementedRedisOptions();

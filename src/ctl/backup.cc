@@ -25,10 +25,10 @@
 #include "base/function_ref.h"
 #include "base/mutex.h"
 #include "base/random.h"
+#include "cluster/shards/core/generation.h"
 #include "ctl/offline/stored_data.h"
 #include "ctl/output.h"
 #include "ctl/shards/topology.h"
-#include "shard/core/generation.h"
 #include "storage/fs/directory_lock.h"
 #include "storage/fs/filesystem.h"
 
@@ -101,22 +101,22 @@ namespace {
 constexpr char kFolderManifest[] = "/shards";
 constexpr char kFolderHeading[] = "kiwi backup of shards 1";
 
-std::string ShardFile(const std::string& folder, shard::ShardId id) {
+std::string ShardFile(const std::string& folder, shards::ShardId id) {
   return fmt::format("{}/shard-{}", folder, id);
 }
 
 struct ShardBackup {
-  shard::ShardState state;
+  shards::ShardState state;
   uint64_t index = 0;
   uint64_t bytes = 0;
 };
 
-Result<shard::ShardState> DumpShard(const ClusterClientOptions& options,
-                                    const std::string& cluster_id, Clock* clock) {
+Result<shards::ShardState> DumpShard(const ClusterClientOptions& options,
+                                     const std::string& cluster_id, Clock* clock) {
   KIWI_ASSIGN_OR_RETURN(const Value reply,
                         ClusterClient(options, clock).SendToLeader({"SHARD", "DUMP"}));
   if (reply.error) return Status(StatusCode::kInvalidArgument, reply.text);
-  std::optional<shard::ShardDump> dump = kiwi::Decode<shard::ShardDump>(reply.text);
+  std::optional<shards::ShardDump> dump = kiwi::Decode<shards::ShardDump>(reply.text);
   if (!dump) return Status(StatusCode::kSerialization, "the reply to SHARD DUMP is malformed");
   if (std::to_string(dump->cluster_id) != cluster_id)
     return Status(StatusCode::kUnavailable, "another cluster answers at its address");
@@ -125,12 +125,12 @@ Result<shard::ShardState> DumpShard(const ClusterClientOptions& options,
 
 // Returns `after` with only the slots that the shard also owned in `before`, at the same epoch. Any checkpoint taken
 // between the two states contains these slots.
-shard::ShardState HeldThroughout(const shard::ShardState& before, shard::ShardState after) {
-  shard::SlotSet unchanged;
-  for (const shard::SlotMap::Run& run : after.directory.slots.runs()) {
-    for (const shard::SlotMap::Run& old : before.directory.slots.runs()) {
+shards::ShardState HeldThroughout(const shards::ShardState& before, shards::ShardState after) {
+  shards::SlotSet unchanged;
+  for (const shards::SlotMap::Run& run : after.directory.slots.runs()) {
+    for (const shards::SlotMap::Run& old : before.directory.slots.runs()) {
       if (old.epoch == run.epoch)
-        unchanged = unchanged | (shard::SlotSet(old.range) & shard::SlotSet(run.range));
+        unchanged = unchanged | (shards::SlotSet(old.range) & shards::SlotSet(run.range));
     }
   }
   after.owned = after.owned & before.owned & unchanged;
@@ -144,11 +144,11 @@ Result<ShardBackup> FetchShard(const Shard& wanted, const std::string& cluster_i
                                const ClusterClientOptions& options, const std::string& path,
                                const BackupKeys& keys, Clock* clock, FunctionRef<void()> on_begun) {
   const ClusterClientOptions access = OptionsFor(wanted, options);
-  KIWI_ASSIGN_OR_RETURN(const shard::ShardState before, DumpShard(access, cluster_id, clock));
-  shard::ShardState inside;
+  KIWI_ASSIGN_OR_RETURN(const shards::ShardState before, DumpShard(access, cluster_id, clock));
+  shards::ShardState inside;
   // Without the key of an encrypted file, its slots can only be estimated from the states before and after.
   const auto estimate = [&]() -> Status {
-    KIWI_ASSIGN_OR_RETURN(const shard::ShardState after, DumpShard(access, cluster_id, clock));
+    KIWI_ASSIGN_OR_RETURN(const shards::ShardState after, DumpShard(access, cluster_id, clock));
     inside = HeldThroughout(before, after);
     on_begun();
     return {};
@@ -166,17 +166,18 @@ Result<ShardBackup> FetchShard(const Shard& wanted, const std::string& cluster_i
 }
 
 // Returns the slots whose newest copy is in none of the files.
-shard::SlotSet Uncovered(const std::vector<shard::ShardState>& states) {
-  const shard::ShardState newest = {.directory = NewestDirectory(states),
-                                    .owned = shard::SlotSet::All()};
-  shard::SlotSet slots = newest.owned;
-  for (const shard::ShardState& state : states) slots = slots - HeldThroughout(newest, state).owned;
+shards::SlotSet Uncovered(const std::vector<shards::ShardState>& states) {
+  const shards::ShardState newest = {.directory = NewestDirectory(states),
+                                     .owned = shards::SlotSet::All()};
+  shards::SlotSet slots = newest.owned;
+  for (const shards::ShardState& state : states)
+    slots = slots - HeldThroughout(newest, state).owned;
   return slots;
 }
 
-bool HasAllShards(const std::vector<shard::ShardState>& states) {
-  return std::ranges::all_of(NewestDirectory(states).shards, [&](const shard::ShardInfo& listed) {
-    return std::ranges::count(states, listed.id, &shard::ShardState::id) != 0;
+bool HasAllShards(const std::vector<shards::ShardState>& states) {
+  return std::ranges::all_of(NewestDirectory(states).shards, [&](const shards::ShardInfo& listed) {
+    return std::ranges::count(states, listed.id, &shards::ShardState::id) != 0;
   });
 }
 
@@ -276,7 +277,7 @@ class FolderFetcher {
       KIWI_ASSIGN_OR_RETURN(const Topology topology, ReadTopology(options_, clock_));
       if (!topology.sharded()) return {StatusCode::kUnavailable, "the node knows no shards"};
       KIWI_RETURN_IF_ERROR(FetchAll(topology));
-      std::vector<shard::ShardState> states;
+      std::vector<shards::ShardState> states;
       states.reserve(backups_.size());
       for (const auto& [id, backup] : backups_) states.push_back(backup.state);
       if (Uncovered(states).empty() && HasAllShards(states))
@@ -314,7 +315,7 @@ class FolderFetcher {
     return {};
   }
 
-  Status WriteManifest(const shard::SlotMap& slots) const {
+  Status WriteManifest(const shards::SlotMap& slots) const {
     std::string lines;
     Json shards = Json::array();
     for (const auto& [id, backup] : backups_) {
@@ -335,13 +336,13 @@ class FolderFetcher {
   const std::string folder_;
   const BackupKeys keys_;
   Clock* const clock_;
-  std::map<shard::ShardId, ShardBackup> backups_;
+  std::map<shards::ShardId, ShardBackup> backups_;
 };
 
 // Inspects the file that a line of the manifest describes.
 Result<CheckpointReport> CheckListedShard(const std::string& folder, const std::string& line,
                                           const BackupKeys& keys) {
-  shard::ShardId id = shard::kNoShard;
+  shards::ShardId id = shards::kNoShard;
   uint64_t index = 0;
   if (std::sscanf(line.c_str(), "shard %" SCNu32 " index=%" SCNu64, &id, &index) != 2) {
     return Status(StatusCode::kCorruption, folder + kFolderManifest + " is damaged");
@@ -434,14 +435,14 @@ Status Backup(const ClusterClientOptions& cluster, const BackupOptions& options,
 
 bool IsBackupFolder(const std::string& path) {
   return storage::Exists(path + kFolderManifest) ||
-         storage::Exists(ShardFile(path, shard::kFirstShard));
+         storage::Exists(ShardFile(path, shards::kFirstShard));
 }
 
 Status CheckBackupFolder(const std::string& path, const BackupKeys& keys) {
   std::ifstream manifest(path + kFolderManifest);
   std::string line;
   uint64_t cluster_id = 0;
-  std::vector<shard::ShardState> states;
+  std::vector<shards::ShardState> states;
   if (std::getline(manifest, line) && line == kFolderHeading) {
     while (std::getline(manifest, line)) {
       KIWI_ASSIGN_OR_RETURN(CheckpointReport report, CheckListedShard(path, line, keys));
@@ -455,7 +456,7 @@ Status CheckBackupFolder(const std::string& path, const BackupKeys& keys) {
     return {StatusCode::kCorruption,
             path + kFolderManifest + " is missing, damaged or lacks a shard"};
   }
-  if (const shard::SlotSet slots = Uncovered(states); !slots.empty()) {
+  if (const shards::SlotSet slots = Uncovered(states); !slots.empty()) {
     return {StatusCode::kCorruption, "the backup lacks the slots " + slots.ToString()};
   }
   PrintLine("no damage found");

@@ -8,8 +8,8 @@
 
 #include "base/clock.h"
 #include "base/status.h"
-#include "client/client.h"
-#include "tls/context.h"
+#include "net/client/client.h"
+#include "net/tls/context.h"
 
 namespace kiwi::ctl {
 

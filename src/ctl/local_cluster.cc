@@ -28,6 +28,7 @@
 #include "base/hash.h"
 #include "base/random.h"
 #include "base/status.h"
+#include "cluster/shards/core/slots.h"
 #include "config/command_line.h"
 #include "config/config.h"
 #include "ctl/cluster_client.h"
@@ -35,10 +36,9 @@
 #include "ctl/shards/resharding.h"
 #include "ctl/shards/topology.h"
 #include "ctl/status.h"
-#include "shard/core/slots.h"
+#include "net/tls/context.h"
+#include "net/tls/openssl.h"
 #include "storage/fs/filesystem.h"
-#include "tls/context.h"
-#include "tls/openssl.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -340,9 +340,9 @@ bool AllShardsUp(const Topology& topology) {
   return std::ranges::all_of(topology.shards, &Shard::ok);
 }
 
-shard::SlotSet EqualShare(size_t index, size_t count) {
-  return shard::SlotSet({.first = static_cast<uint16_t>(kSlotCount * index / count),
-                         .last = static_cast<uint16_t>((kSlotCount * (index + 1) / count) - 1)});
+shards::SlotSet EqualShare(size_t index, size_t count) {
+  return shards::SlotSet({.first = static_cast<uint16_t>(kSlotCount * index / count),
+                          .last = static_cast<uint16_t>((kSlotCount * (index + 1) / count) - 1)});
 }
 
 // The content of the file "shards" in the cluster's directory, which is written once all shards have their slots.
@@ -386,15 +386,16 @@ Status JoinLocalShards(DirectoryClient* directory,
                        const std::vector<std::vector<std::string>>& others) {
   // Turn the balancer off, or it would give the empty shards slots of its own choice.
   KIWI_RETURN_IF_ERROR(directory->Send({"SHARD", "BALANCER", "OFF"}).status());
-  std::vector<shard::ShardId> ids;
+  std::vector<shards::ShardId> ids;
   for (const std::vector<std::string>& nodes : others) {
-    KIWI_ASSIGN_OR_RETURN(const shard::ShardId id, directory->AddShard(nodes));
+    KIWI_ASSIGN_OR_RETURN(const shards::ShardId id, directory->AddShard(nodes));
     ids.push_back(id);
   }
   KIWI_RETURN_IF_ERROR(directory->Await(&AllShardsUp).status());
   for (size_t i = 0; i < ids.size(); ++i) {
-    const SlotMove move = {
-        .source = shard::kFirstShard, .target = ids[i], .slots = EqualShare(i + 1, ids.size() + 1)};
+    const SlotMove move = {.source = shards::kFirstShard,
+                           .target = ids[i],
+                           .slots = EqualShare(i + 1, ids.size() + 1)};
     KIWI_RETURN_IF_ERROR(MoveSlots(directory, move, [](const std::string&) {}));
   }
   return directory->Send({"SHARD", "BALANCER", "ON"}).status();

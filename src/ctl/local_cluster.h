@@ -7,7 +7,7 @@
 
 #include "base/clock.h"
 #include "base/status.h"
-#include "client/client.h"
+#include "net/client/client.h"
 
 namespace kiwi::ctl {
 

@@ -40,6 +40,7 @@
 #include "ctl/shards/resharding.h"
 #include "ctl/shards/topology.h"
 #include "ctl/status.h"
+#include "server/tables.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
@@ -179,7 +180,7 @@ constexpr Forwarder kSpareForwarders[] = {
 // Tells the user that the command acts only on the shard of --node. Fails if the given nodes belong to several shards,
 // because node ids are unique only within a shard.
 Status AnnounceShard(const ClusterClientOptions& options) {
-  std::set<shard::ShardId> shards;
+  std::set<shards::ShardId> shards;
   for (const Address& node : options.nodes) {
     const Result<Topology> topology = PeekTopology(node, options);
     if (topology.ok() && topology->sharded()) shards.insert(topology->own);
@@ -187,8 +188,8 @@ Status AnnounceShard(const ClusterClientOptions& options) {
   if (shards.size() > 1) {
     return {StatusCode::kInvalidArgument, "this command acts on one shard: name only its nodes"};
   }
-  for (const shard::ShardId id : shards)
-    PrintNote("acting only on " + shard::ShardName(id) + ", to which --node belongs");
+  for (const shards::ShardId id : shards)
+    PrintNote("acting only on " + shards::ShardName(id) + ", to which --node belongs");
   return {};
 }
 
@@ -589,7 +590,7 @@ class CommandLine {
     CLI::App* const remove =
         AddResharding(group, "remove", "Move all slots away from a shard, and remove it",
                       [this](DirectoryClient* d) -> Status {
-                        if (shard_id_ != shard::kNoShard)
+                        if (shard_id_ != shards::kNoShard)
                           return RemoveShard(d, shard_id_, dry_run_, yes_);
                         if (shard_node_.empty()) {
                           return {StatusCode::kInvalidArgument, "name a shard, or give --at"};
@@ -962,7 +963,7 @@ class CommandLine {
   std::string shard_node_;
   std::vector<std::string> shard_nodes_;
   bool no_rebalance_ = false;
-  shard::ShardId shard_id_ = shard::kNoShard;
+  shards::ShardId shard_id_ = shards::kNoShard;
   bool dry_run_ = false;
 };
 
@@ -971,5 +972,6 @@ class CommandLine {
 
 int main(int argc, char** argv) {
   umask(S_IRWXG | S_IRWXO);  // The files that kiwi-ctl writes hold data or keys.
+  kiwi::server::InstallTables();
   return kiwi::ctl::CommandLine().Run({argv + 1, argv + argc});
 }

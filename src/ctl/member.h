@@ -10,7 +10,7 @@
 #include <string>
 #include <vector>
 
-#include "client/client.h"
+#include "net/client/client.h"
 
 namespace kiwi::ctl {
 

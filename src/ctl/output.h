@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "client/client.h"
+#include "net/client/client.h"
 
 namespace kiwi::ctl {
 

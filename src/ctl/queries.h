@@ -9,7 +9,7 @@
 #include <string_view>
 #include <vector>
 
-#include "client/client.h"
+#include "net/client/client.h"
 
 namespace kiwi::ctl {
 

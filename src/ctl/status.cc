@@ -290,7 +290,7 @@ Overview::Report Overview::Ask(const ClusterClientOptions& shard, const std::str
 Findings Overview::Judge() const {
   std::vector<std::string> faults;
   std::vector<std::string> degradations;
-  shard::SlotSet unowned = shard::SlotSet::All();
+  shards::SlotSet unowned = shards::SlotSet::All();
   for (size_t i = 0; i < reports_.size(); ++i) {
     const Shard& shard = topology_.shards[i];
     unowned = unowned - shard.slots;
@@ -349,7 +349,7 @@ std::string Overview::Activities() const {
   for (size_t i = 0; i < reports_.size(); ++i) {
     const std::string label = topology_.shards[i].Label();
     for (const Value& migration : reports_[i].migrations) {
-      const Result<shard::SlotSet> slots = ParseSlots(migration["slot_ranges"].text);
+      const Result<shards::SlotSet> slots = ParseSlots(migration["slot_ranges"].text);
       text += fmt::format("{}: moving the slots {} to {}: {}\n", label,
                           slots.ok() ? DescribeSlots(*slots) : migration["slot_ranges"].text,
                           NameOfOwner(topology_, migration["target_node"].text),

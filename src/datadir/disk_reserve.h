@@ -9,8 +9,8 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
+#include "raft/log/durable_log.h"
 #include "raft/node/checkpoint_scheduler.h"
-#include "raft/storage/durable_log.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::datadir {

@@ -9,9 +9,9 @@
 #include "datadir/scrubber.h"
 #include "datadir/small_file.h"
 #include "datadir/state_store.h"
-#include "identity/protocol.h"
 #include "keyspace/checkpoint_file.h"
 #include "raft/core/confchange.h"
+#include "raft/identity/protocol.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
 

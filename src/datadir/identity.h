@@ -12,7 +12,7 @@
 
 #include "base/status.h"
 #include "datadir/data_label.h"
-#include "identity/view.h"
+#include "raft/identity/view.h"
 #include "storage/crypt/keyring.h"
 #include "storage/fs/files.h"
 #include "storage/fs/filesystem.h"

@@ -17,8 +17,8 @@
 #include "base/thread.h"
 #include "datadir/log_summary.h"
 #include "datadir/snapshot_keeper.h"
+#include "raft/log/durable_log.h"
 #include "raft/node/node.h"
-#include "raft/storage/durable_log.h"
 #include "storage/crypt/keyring.h"
 
 namespace kiwi::datadir {

@@ -47,7 +47,7 @@ struct StoredScript : StoredProgram {
   StoredScript(std::string_view t, std::string_view s, uint32_t f)
       : StoredProgram(t), sha(s), flags(f) {}
   const std::string sha;  // 40 hex digits, lower case
-  const uint32_t flags;   // script::ScriptFlag
+  const uint32_t flags;   // lua::ScriptFlag
 };
 
 struct StoredFunction {

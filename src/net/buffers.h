@@ -11,7 +11,7 @@
 #include <utility>
 #include <vector>
 
-#include "tls/session.h"
+#include "net/tls/session.h"
 
 namespace kiwi::net {
 

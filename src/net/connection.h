@@ -20,7 +20,7 @@
 #include "net/buffers.h"
 #include "net/loop.h"
 #include "net/socket.h"
-#include "tls/session.h"
+#include "net/tls/session.h"
 
 struct uv_timer_s;
 

@@ -9,7 +9,7 @@
 #include "base/status.h"
 #include "net/loop.h"
 #include "net/resolver.h"
-#include "tls/session.h"
+#include "net/tls/session.h"
 
 namespace kiwi::net {
 

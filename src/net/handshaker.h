@@ -13,7 +13,7 @@
 #include "base/status.h"
 #include "net/loop.h"
 #include "net/socket.h"
-#include "tls/context.h"
+#include "net/tls/context.h"
 
 namespace kiwi::net {
 

@@ -6,7 +6,7 @@
 #include <memory>
 #include <string>
 
-#include "tls/session.h"
+#include "net/tls/session.h"
 
 namespace kiwi::net {
 

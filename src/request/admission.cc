@@ -9,11 +9,11 @@
 #include "base/clock.h"
 #include "commands/core/cluster_mode.h"
 #include "commands/core/once_call.h"
+#include "commands/scripting/lua/watch.h"
 #include "request/command_kind.h"
 #include "request/errors.h"
 #include "request/session_state.h"
 #include "request/thread_state.h"
-#include "script/watch.h"
 
 namespace kiwi::request {
 
@@ -462,9 +462,8 @@ std::string Admission::CheckSession(Batch& batch, const Command& command, Args a
     if (session.login.provisional()) authorizer_->ConfirmLogin(batch);
     if (std::string error = Authorizer::CheckLogin(session, command); !error.empty()) return error;
   }
-  if (script::ScriptWatch::busy() && !command.Is(commands::kAllowBusy) &&
-      !batch.next_has_blocked()) {
-    return script::ScriptWatch::BusyError();
+  if (lua::ScriptWatch::busy() && !command.Is(commands::kAllowBusy) && !batch.next_has_blocked()) {
+    return lua::ScriptWatch::BusyError();
   }
   if (const uint64_t wanted = commands::FeatureLevelOf(command, args);
       wanted > raft::kBaseFeatureLevel && wanted > node_->feature_level()) {

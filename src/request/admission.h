@@ -11,12 +11,12 @@
 #include <string_view>
 #include <utility>
 
-#include "acl/users.h"
 #include "base/mutex.h"
+#include "commands/acl/users.h"
 #include "commands/core/cluster_mode.h"
 #include "commands/core/command.h"
-#include "identity/view.h"
 #include "keyspace/slot_states.h"
+#include "raft/identity/view.h"
 #include "raft/node/node.h"
 #include "request/batch.h"
 #include "request/breaker.h"
@@ -27,7 +27,7 @@ namespace kiwi::request {
 
 // --- the state of the node ---
 //
-// ClientGate refuses commands while the node is not serving (identity/view.h). As in Redis, commands that need no data,
+// ClientGate refuses commands while the node is not serving (raft/identity/view.h). As in Redis, commands that need no data,
 // such as INFO and RAFT.STATUS, still pass: those with the flag `loading`, or, on a node that is barred from its
 // cluster, those with the flag `stale`. The Authorizer may still refuse them.
 

@@ -2,20 +2,21 @@
 
 #include <algorithm>
 
-#include "acl/users.h"
 #include "base/clock.h"
 #include "base/fields.h"
 #include "base/log.h"
 #include "base/trace.h"
+#include "clients/pubsub/pubsub.h"
+#include "commands/acl/users.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/handler_call.h"
+#include "commands/shared_state.h"
 #include "datadir/snapshot_keeper.h"
 #include "datadir/state_store.h"
 #include "keyspace/prefetch.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/write_checksum.h"
-#include "pubsub/pubsub.h"
 #include "request/batch.h"
 #include "request/batch_runner.h"
 #include "request/blocking.h"
@@ -25,7 +26,6 @@
 #include "request/request_path.h"
 #include "request/session_state.h"
 #include "request/thread_state.h"
-#include "shard/log/shared_state.h"
 
 namespace kiwi::request {
 
@@ -34,7 +34,7 @@ using commands::Command;
 using commands::CommandTable;
 using keyspace::LockMode;
 using keyspace::StripeLock;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 namespace {
 

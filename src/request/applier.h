@@ -132,7 +132,7 @@ class Applier final : public raft::StateMachine {
   // thread would have to block and must not. `deferred` receives the large parts of the reply. If
   // it is null, the whole reply is written at once.
   bool RunWrite(ApplyPosition& position, const commands::Command& command, commands::Args args,
-                uint64_t db, protocol::ReplyWriter& reply, commands::DeferredReply* deferred,
+                uint64_t db, resp::ReplyWriter& reply, commands::DeferredReply* deferred,
                 uint64_t client_id = 0);
   bool ApplyBatch(ApplyPosition& position, Batch& batch);
   // Notifies keyspace listeners and serves the blocked clients that the record has woken. Call this after each command,
@@ -153,16 +153,16 @@ class Applier final : public raft::StateMachine {
   // Returns the table row of a logged write. Returns null if the write is invalid, in which case all nodes skip it.
   const commands::Command* FindWrite(const raft::CommandRecord& record) const;
   // Returns a writer for a reply that no client of this node reads. The writer drops large parts.
-  protocol::ReplyWriter DiscardedReply();
+  resp::ReplyWriter DiscardedReply();
   size_t PrefetchRequests(const Batch& batch, size_t first);
   size_t PrefetchRecords(std::string_view records);
   bool ApplyRequest(ApplyPosition& position, Batch& batch, Request& request);
   bool ApplyWrite(ApplyPosition& position, Batch& batch, const Request& request,
-                  protocol::ReplyWriter& reply);
+                  resp::ReplyWriter& reply);
   bool ApplyRead(const ApplyPosition& position, Batch& batch, const Request& request,
-                 protocol::ReplyWriter& reply);
+                 resp::ReplyWriter& reply);
   bool ApplyExec(ApplyPosition& position, Batch& batch, const Request& request,
-                 protocol::ReplyWriter& reply);
+                 resp::ReplyWriter& reply);
   // Proposes the commands of the blocked clients that the last record has woken. `cause` is that record's batch, or
   // null. Its reply is held back until those commands have finished.
   void ServeBlocked(Batch* cause);

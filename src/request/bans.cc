@@ -8,9 +8,9 @@
 #include "base/numbers.h"
 #include "base/text.h"
 #include "commands/core/spec.h"
+#include "commands/scripting/script_call.h"
 #include "request/once.h"
 #include "request/upload.h"
-#include "scripting/script_call.h"
 
 namespace kiwi::commands {
 namespace {

@@ -21,7 +21,8 @@ void Requests::Clear() {
   slow_ = on_keyspace_ = own_pace_ = false;
 }
 
-void Requests::Add(const commands::Command* command, size_t first_arg, runtime::Priority priority) {
+void Requests::Add(const commands::Command* command, size_t first_arg,
+                   scheduler::Priority priority) {
   const size_t count = args_.size() - first_arg;
   priority_ = priority;
   if (command != nullptr) {
@@ -121,10 +122,10 @@ void Batch::AppendRemovals() {
   }
 }
 
-Step Batch::Answer(Request& request, FunctionRef<void(protocol::ReplyWriter&)> write) {
+Step Batch::Answer(Request& request, FunctionRef<void(resp::ReplyWriter&)> write) {
   const size_t begin = reply_buffer().size();
   const size_t parts = outcome.deferred.parts();
-  protocol::ReplyWriter reply(&reply_buffer(), request.resp_version);
+  resp::ReplyWriter reply(&reply_buffer(), request.resp_version);
   write(reply);
   MarkAnswered(request, begin);
   if (request.suppressed) outcome.deferred.TakeBack(parts);

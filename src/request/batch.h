@@ -41,6 +41,8 @@
 
 #include "base/clock.h"
 #include "base/function_ref.h"
+#include "base/scheduler/priority.h"
+#include "base/scheduler/priority_channel.h"
 #include "base/trace.h"
 #include "commands/core/command.h"
 #include "commands/core/deferred_reply.h"
@@ -54,8 +56,6 @@
 #include "request/session_state.h"
 #include "request/stats.h"
 #include "request/transaction.h"
-#include "runtime/priority.h"
-#include "runtime/priority_channel.h"
 
 namespace kiwi::request {
 
@@ -125,7 +125,7 @@ class Requests {
   // The parser appends the arguments of the next request to this vector. Add then makes a request
   // of the arguments from `first_arg` on.
   std::vector<std::string_view>& parsed_args() { return args_; }
-  void Add(const commands::Command* command, size_t first_arg, runtime::Priority priority);
+  void Add(const commands::Command* command, size_t first_arg, scheduler::Priority priority);
   // Adds a final request that reports a parse error. `text` must outlive the request.
   void AddProtocolError(std::string_view text);
   // Consumes the first `size` bytes of the connection's input, and keeps them alive because the
@@ -149,7 +149,9 @@ class Requests {
     return {args_.data() + request.first_arg, request.arg_count};
   }
   size_t bytes_held() const { return input_bytes_; }
-  runtime::Priority priority() const { return priority_; }  // All requests have the same priority.
+  scheduler::Priority priority() const {
+    return priority_;
+  }  // All requests have the same priority.
   // Returns true if the requests must not run on a net loop.
   bool slow() const { return slow_; }
   // Returns true if a request uses the keyspace, so that the circuit breaker applies to the batch.
@@ -165,7 +167,7 @@ class Requests {
   net::InputBlock block_;
   std::deque<std::string> kept_;  // Strings that replace arguments.
   size_t input_bytes_ = 0;
-  runtime::Priority priority_ = runtime::Priority::kNormal;
+  scheduler::Priority priority_ = scheduler::Priority::kNormal;
   bool slow_ = false;
   bool on_keyspace_ = false;
   bool own_pace_ = false;
@@ -320,7 +322,7 @@ struct PassOutcome {
 
 // The channel and the node call a batch through its virtual functions. ClientBatch implements them
 // (batch_runner.h), so that this header does not depend on the batch runner.
-class Batch : public runtime::Task, public raft::Proposal, public raft::ReadWaiter {
+class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWaiter {
  public:
   // `on_return` runs on the session's loop after each pass, and takes the batch back.
   Batch(SessionState* session, net::LoopTask* on_return)
@@ -382,7 +384,7 @@ class Batch : public runtime::Task, public raft::Proposal, public raft::ReadWait
   // --- ways to finish or postpone the next request ---
   // Calls `write` to produce the reply, which is sent after the replies to the pass's pending
   // writes.
-  Step Answer(Request& request, FunctionRef<void(protocol::ReplyWriter&)> write);
+  Step Answer(Request& request, FunctionRef<void(resp::ReplyWriter&)> write);
   // Finishes a request whose reply the caller has appended, from the offset `begin` on.
   void MarkAnswered(Request& request, size_t begin);
   // Lets the applier answer the request at the pass's log position.
@@ -415,7 +417,7 @@ class Batch : public runtime::Task, public raft::Proposal, public raft::ReadWait
   bool WantsRetry() const final {
     return !session_.closed() && !session_.input_ended() && !session_.record->killed();
   }
-  runtime::Priority priority() const final { return requests.priority(); }
+  scheduler::Priority priority() const final { return requests.priority(); }
   bool slow() const final { return pass.slow; }
   uint64_t growth() const final { return pass.reservation.growth; }
   raft::LogTimes* log_times() final { return outcome.times.sampled ? &outcome.times.log : nullptr; }

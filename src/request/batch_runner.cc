@@ -11,6 +11,7 @@
 #include "base/thresholds.h"
 #include "base/trace.h"
 #include "commands/core/once_call.h"
+#include "commands/scripting/function.h"
 #include "raft/node/entry_codec.h"
 #include "request/command_kind.h"
 #include "request/errors.h"
@@ -19,7 +20,6 @@
 #include "request/request_path.h"
 #include "request/thread_state.h"
 #include "request/upload.h"
-#include "scripting/function.h"
 
 namespace kiwi::request {
 
@@ -88,7 +88,7 @@ void ReportIncompleteChange(Batch& batch, const Request& request, size_t begin,
   std::string& replies = batch.outcome.replies;
   if (error.empty() || replies.size() == begin || replies[begin] == '-') return;
   replies.resize(begin);
-  protocol::ReplyWriter(&replies, request.resp_version).Error(error);
+  resp::ReplyWriter(&replies, request.resp_version).Error(error);
 }
 
 }  // namespace
@@ -517,7 +517,7 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
       batch.session().CloseAfterReply();
       break;
     } else if (!request.suppressed) {
-      protocol::ReplyWriter(&batch.outcome.replies, request.resp_version).Error(text);
+      resp::ReplyWriter(&batch.outcome.replies, request.resp_version).Error(text);
       path_.recorder.counters().RecordError(text);
     }
   }

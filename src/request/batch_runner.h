@@ -70,7 +70,7 @@ class ClientBatch final : public Batch {
 
   bool MayReplicate() const override { return runner_.MayReplicate(*this); }
 
-  // --- runtime::Task ---
+  // --- scheduler::Task ---
   void Run() override;
   void OnWaitBegins() override;
   void OnWaitEnds() override;

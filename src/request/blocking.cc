@@ -25,7 +25,7 @@ namespace kiwi::request {
 using commands::Args;
 using commands::Command;
 using commands::Group;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 // --- waiting for keys ---
 

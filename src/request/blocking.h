@@ -23,6 +23,7 @@
 #include "base/function_ref.h"
 #include "base/hash.h"
 #include "base/mutex.h"
+#include "base/scheduler/priority.h"
 #include "commands/core/blocking.h"
 #include "keyspace/change.h"
 #include "keyspace/keyspace.h"
@@ -32,7 +33,6 @@
 #include "request/command_recorder.h"
 #include "request/dispatcher.h"
 #include "request/read_path.h"
-#include "runtime/priority.h"
 
 namespace kiwi::request {
 

@@ -8,8 +8,8 @@
 
 namespace kiwi::request {
 
-using runtime::FailureKind;
-using runtime::Priority;
+using scheduler::FailureKind;
+using scheduler::Priority;
 
 Breaker::Breaker(const BreakerSettings& settings) : circuit_(settings.circuit) {
   StoreLimits(settings);
@@ -17,7 +17,7 @@ Breaker::Breaker(const BreakerSettings& settings) : circuit_(settings.circuit) {
 
 void Breaker::StoreLimits(const BreakerSettings& settings) {
   enabled_.store(settings.circuit.enabled, std::memory_order_relaxed);
-  for (size_t l = 0; l < runtime::kPriorityCount; ++l) {
+  for (size_t l = 0; l < scheduler::kPriorityCount; ++l) {
     timeout_ns_[l].store(settings.timeout_ms[l] * kNsPerMs, std::memory_order_relaxed);
     queue_deadline_ns_[l].store(settings.queue_deadline_ms[l] * kNsPerMs,
                                 std::memory_order_relaxed);
@@ -31,7 +31,7 @@ Breaker::Admission Breaker::Admit(Priority level, bool may_probe, int64_t now_ns
   return admission;
 }
 
-void Breaker::Record(Priority level, const runtime::BreakerCounts& counts, int64_t now_ns) {
+void Breaker::Record(Priority level, const scheduler::BreakerCounts& counts, int64_t now_ns) {
   MutexLock lock(mu_);
   circuit_.Record(level, counts, now_ns / kNsPerMs);
   Publish();
@@ -61,7 +61,7 @@ void Breaker::Publish() {
   if (unlogged == 0) return;
   transitions_logged_ = circuit_.transition_count();
   uint32_t states = 0;
-  for (size_t l = 0; l < runtime::kPriorityCount; ++l) {
+  for (size_t l = 0; l < scheduler::kPriorityCount; ++l) {
     const auto level = static_cast<Priority>(l);
     states |= static_cast<uint32_t>(circuit_.state(level)) << Shift(level);
   }
@@ -85,7 +85,7 @@ BreakerStatus Breaker::Status(int64_t now_ns) const {
   status.enabled = enabled();
   status.now_ms = now_ns / kNsPerMs;
   MutexLock lock(mu_);
-  for (size_t l = 0; l < runtime::kPriorityCount; ++l) {
+  for (size_t l = 0; l < scheduler::kPriorityCount; ++l) {
     const auto level = static_cast<Priority>(l);
     status.levels[l] = {.state = circuit_.state(level),
                         .opened = circuit_.opened(level),
@@ -138,8 +138,8 @@ void BreakerWatch::End(WatchedBatch& batch, BatchEnd end, int64_t now_ns) {
 
 void BreakerWatch::Sweep(int64_t now_ns) {
   // Start with the lowest priority. If two levels fail after a stall, the lower one must open first.
-  for (size_t l = runtime::kPriorityCount; l-- > 0;) {
-    const auto level = static_cast<runtime::Priority>(l);
+  for (size_t l = scheduler::kPriorityCount; l-- > 0;) {
+    const auto level = static_cast<scheduler::Priority>(l);
     const int64_t timeout_ns = breaker_->timeout_ns(level);
     for (WatchedBatch* oldest = levels_[l].newer;
          oldest != &levels_[l] && now_ns - oldest->since_ns > timeout_ns;
@@ -147,7 +147,7 @@ void BreakerWatch::Sweep(int64_t now_ns) {
       Unlink(*oldest);
       Fail(*oldest, FailureKind::kTimeout, now_ns);
     }
-    const runtime::BreakerCounts counts = std::exchange(counts_[l], {});
+    const scheduler::BreakerCounts counts = std::exchange(counts_[l], {});
     if (counts.requests() > 0) breaker_->Record(level, counts, now_ns);
   }
   breaker_->Tick(now_ns);  // A level may open when old successes leave the window.
@@ -169,9 +169,9 @@ void BreakerWatch::EndProbe(WatchedBatch& batch, ProbeResult result, int64_t now
 
 config::Rows BreakerRows(BreakerSettings& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
-  constexpr auto kHigh = static_cast<size_t>(runtime::Priority::kHigh);
-  constexpr auto kNormal = static_cast<size_t>(runtime::Priority::kNormal);
-  constexpr auto kLow = static_cast<size_t>(runtime::Priority::kLow);
+  constexpr auto kHigh = static_cast<size_t>(scheduler::Priority::kHigh);
+  constexpr auto kNormal = static_cast<size_t>(scheduler::Priority::kNormal);
+  constexpr auto kLow = static_cast<size_t>(scheduler::Priority::kLow);
   return {
       Bool("runtime.breaker.enabled", &o.circuit.enabled, kFromField, kMutable,
            "Circuit breaker: while too many requests of a priority fail, answer its requests with "

@@ -1,4 +1,4 @@
-// Connects the circuit breaker (runtime/circuit_breaker.h) to the request path. Breaker is shared
+// Connects the circuit breaker (base/scheduler/circuit_breaker.h) to the request path. Breaker is shared
 // by all threads, and a check costs one relaxed load while all levels are closed. Each net loop has
 // a BreakerWatch that reports the outcomes of its batches.
 #pragma once
@@ -10,17 +10,17 @@
 #include <string>
 
 #include "base/mutex.h"
+#include "base/scheduler/circuit_breaker.h"
 #include "config/option.h"
-#include "runtime/circuit_breaker.h"
 
 namespace kiwi::request {
 
 struct BreakerSettings {
-  runtime::BreakerOptions circuit;
+  scheduler::BreakerOptions circuit;
   // Limits by priority, without effect for Critical. Both count from the time a batch is queued: timeout_ms until its
   // replies are ready, and queue_deadline_ms until it starts to run.
-  std::array<int64_t, runtime::kPriorityCount> timeout_ms = {0, 30'000, 20'000, 10'000};
-  std::array<int64_t, runtime::kPriorityCount> queue_deadline_ms = {0, 20'000, 10'000, 5'000};
+  std::array<int64_t, scheduler::kPriorityCount> timeout_ms = {0, 30'000, 20'000, 10'000};
+  std::array<int64_t, scheduler::kPriorityCount> queue_deadline_ms = {0, 20'000, 10'000, 5'000};
 };
 
 config::Rows BreakerRows(BreakerSettings& o);
@@ -28,37 +28,37 @@ config::Rows BreakerRows(BreakerSettings& o);
 // The breaker's state, for INFO and the metrics.
 struct BreakerStatus {
   struct Level {
-    runtime::BreakerState state = runtime::BreakerState::kClosed;
-    uint64_t opened = 0;            // How often the level has opened.
-    uint64_t refused = 0;           // Requests answered with -TRYAGAIN.
-    runtime::BreakerCounts totals;  // Since the server started.
-    runtime::BreakerCounts window;  // Within the current window.
+    scheduler::BreakerState state = scheduler::BreakerState::kClosed;
+    uint64_t opened = 0;              // How often the level has opened.
+    uint64_t refused = 0;             // Requests answered with -TRYAGAIN.
+    scheduler::BreakerCounts totals;  // Since the server started.
+    scheduler::BreakerCounts window;  // Within the current window.
   };
   bool enabled = false;
   // Monotonic, like the times of the transitions.
   int64_t now_ms = 0;
-  std::array<Level, runtime::kPriorityCount> levels;   // Indexed by priority.
-  std::deque<runtime::BreakerTransition> transitions;  // Oldest first.
+  std::array<Level, scheduler::kPriorityCount> levels;   // Indexed by priority.
+  std::deque<scheduler::BreakerTransition> transitions;  // Oldest first.
 };
 
 class Breaker {
  public:
-  using Admission = runtime::CircuitBreaker::Admission;
-  using ProbeResult = runtime::CircuitBreaker::ProbeResult;
+  using Admission = scheduler::CircuitBreaker::Admission;
+  using ProbeResult = scheduler::CircuitBreaker::ProbeResult;
 
   explicit Breaker(const BreakerSettings& settings);
 
   // --- the hot path ---
   bool enabled() const { return enabled_.load(std::memory_order_relaxed); }
   bool all_closed() const { return states_.load(std::memory_order_relaxed) == 0; }
-  bool IsOpen(runtime::Priority level) const {
+  bool IsOpen(scheduler::Priority level) const {
     return (states_.load(std::memory_order_relaxed) >> Shift(level) & kStateMask) ==
-           static_cast<uint32_t>(runtime::BreakerState::kOpen);
+           static_cast<uint32_t>(scheduler::BreakerState::kOpen);
   }
-  int64_t timeout_ns(runtime::Priority level) const {
+  int64_t timeout_ns(scheduler::Priority level) const {
     return timeout_ns_[static_cast<size_t>(level)].load(std::memory_order_relaxed);
   }
-  int64_t queue_deadline_ns(runtime::Priority level) const {
+  int64_t queue_deadline_ns(scheduler::Priority level) const {
     return queue_deadline_ns_[static_cast<size_t>(level)].load(std::memory_order_relaxed);
   }
 
@@ -70,36 +70,36 @@ class Breaker {
   }
 
   // --- locking wrappers of CircuitBreaker, with monotonic times ---
-  Admission Admit(runtime::Priority level, bool may_probe, int64_t now_ns) KIWI_EXCLUDES(mu_);
-  void Record(runtime::Priority level, const runtime::BreakerCounts& counts, int64_t now_ns)
+  Admission Admit(scheduler::Priority level, bool may_probe, int64_t now_ns) KIWI_EXCLUDES(mu_);
+  void Record(scheduler::Priority level, const scheduler::BreakerCounts& counts, int64_t now_ns)
       KIWI_EXCLUDES(mu_);
-  void EndProbe(runtime::Priority level, uint64_t probe, ProbeResult result, int64_t now_ns)
+  void EndProbe(scheduler::Priority level, uint64_t probe, ProbeResult result, int64_t now_ns)
       KIWI_EXCLUDES(mu_);
   void Tick(int64_t now_ns) KIWI_EXCLUDES(mu_);
   void SetSettings(const BreakerSettings& settings, int64_t now_ns) KIWI_EXCLUDES(mu_);
 
-  void CountRefused(runtime::Priority level) {
+  void CountRefused(scheduler::Priority level) {
     refused_[static_cast<size_t>(level)].fetch_add(1, std::memory_order_relaxed);
   }
   // Returns the error for a refused request. It says that the client may repeat the request.
-  static std::string RefusalText(runtime::Priority level);
+  static std::string RefusalText(scheduler::Priority level);
   BreakerStatus Status(int64_t now_ns) const KIWI_EXCLUDES(mu_);
 
  private:
   static constexpr uint32_t kStateMask = 3;
-  static uint32_t Shift(runtime::Priority level) { return 2 * static_cast<uint32_t>(level); }
+  static uint32_t Shift(scheduler::Priority level) { return 2 * static_cast<uint32_t>(level); }
   void StoreLimits(const BreakerSettings& settings);
   void Publish() KIWI_REQUIRES(mu_);
 
   std::atomic<uint32_t> states_{0};  // Two bits per level.
   std::atomic<bool> enabled_{false};
   std::atomic<int64_t> leaderless_ns_{0};
-  std::array<std::atomic<int64_t>, runtime::kPriorityCount> timeout_ns_{};
-  std::array<std::atomic<int64_t>, runtime::kPriorityCount> queue_deadline_ns_{};
-  std::array<std::atomic<uint64_t>, runtime::kPriorityCount> refused_{};
+  std::array<std::atomic<int64_t>, scheduler::kPriorityCount> timeout_ns_{};
+  std::array<std::atomic<int64_t>, scheduler::kPriorityCount> queue_deadline_ns_{};
+  std::array<std::atomic<uint64_t>, scheduler::kPriorityCount> refused_{};
 
   mutable Mutex mu_;
-  runtime::CircuitBreaker circuit_ KIWI_GUARDED_BY(mu_);
+  scheduler::CircuitBreaker circuit_ KIWI_GUARDED_BY(mu_);
   uint64_t transitions_logged_ KIWI_GUARDED_BY(mu_) = 0;
 };
 
@@ -117,7 +117,7 @@ struct WatchedBatch {
   WatchedBatch* older = nullptr;  // Null while the batch is not watched.
   WatchedBatch* newer = nullptr;
   int64_t since_ns = 0;
-  runtime::Priority level = runtime::Priority::kNormal;
+  scheduler::Priority level = scheduler::Priority::kNormal;
   uint64_t probe = 0;  // The id of a half-open breaker's probe, or 0 for other batches.
 
   bool watched() const { return older != nullptr; }
@@ -148,14 +148,14 @@ class BreakerWatch {
   void Sweep(int64_t now_ns);
 
  private:
-  void Fail(WatchedBatch& batch, runtime::FailureKind kind, int64_t now_ns);
+  void Fail(WatchedBatch& batch, scheduler::FailureKind kind, int64_t now_ns);
   void EndProbe(WatchedBatch& batch, Breaker::ProbeResult result, int64_t now_ns);
 
   Breaker* const breaker_;
   // The sentinels of one circular list per level. A sentinel's `newer` is the oldest batch.
-  std::array<WatchedBatch, runtime::kPriorityCount> levels_;
+  std::array<WatchedBatch, scheduler::kPriorityCount> levels_;
   // Counts that Sweep has not reported yet.
-  std::array<runtime::BreakerCounts, runtime::kPriorityCount> counts_;
+  std::array<scheduler::BreakerCounts, scheduler::kPriorityCount> counts_;
 };
 
 }  // namespace kiwi::request

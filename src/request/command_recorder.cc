@@ -6,7 +6,7 @@
 #include "base/log.h"
 #include "base/numbers.h"
 #include "commands/core/cluster_mode.h"
-#include "protocol/reply_check.h"
+#include "net/resp/reply_check.h"
 #include "request/internal_write.h"
 #include "request/upload.h"
 
@@ -49,7 +49,7 @@ void CallAuditor::OnFinished(const SessionState& session, const Call& call, std:
 void CallAuditor::OnNested(const commands::ScriptCommand& command,
                            std::vector<AuditCall>* nested) const {
   constexpr size_t kSingleCallsMax = 128;
-  const std::string_view error = protocol::ErrorOf(command.reply);
+  const std::string_view error = resp::ErrorOf(command.reply);
   const AuditResult ran = error.empty() ? AuditResult::kOk : AuditResult::kError;
   std::optional<AuditCall> call =
       log_->Describe(command.command, command.args, command.refused ? AuditResult::kRefused : ran,
@@ -76,7 +76,7 @@ void CallAuditor::OnNested(const commands::ScriptCommand& command,
 
 void CallAuditor::OnRefused(const SessionState& session, const Call& call,
                             std::string_view error) const {
-  if (protocol::ErrorCode(error) == "NOPERM") return;
+  if (resp::ErrorCode(error) == "NOPERM") return;
   Add(session, log_->Describe(call.command, call.args, AuditResult::kRefused, error), call.db,
       session.multi.executing);
 }
@@ -190,7 +190,7 @@ Step CommandRecorder::Reject(Batch& batch, Request& request, std::string_view er
     return RejectVerbatim(batch, request, error);
   Show(batch, Call::Of(batch, request));  // MONITOR has shown the MULTI, so show the EXEC too.
   AuditRejected(batch, request, error);
-  error = protocol::WithoutErrPrefix(error);
+  error = resp::WithoutErrPrefix(error);
   return AnswerRejected(batch, request,
                         "EXECABORT Transaction discarded because of: " + std::string(error));
 }
@@ -220,7 +220,7 @@ Step CommandRecorder::AnswerRejected(Batch& batch, Request& request, std::string
   if (request.command != nullptr) counters().RecordRejected(request.command->id);
   counters().RecordError(error);
   batch.NoteError(error);
-  return batch.Answer(request, [&](protocol::ReplyWriter& reply) { reply.Error(error); });
+  return batch.Answer(request, [&](resp::ReplyWriter& reply) { reply.Error(error); });
 }
 
 void CommandRecorder::NoteSkipped(const SessionState& session, const Call& call,
@@ -290,7 +290,7 @@ void CommandRecorder::OnScriptCommand(const commands::ScriptCommand& nested) {
   Stats* const stats = g_script_stats.load();
   if (stats == nullptr) return;
   StatsBlock& block = stats->Local();
-  const std::string_view error = protocol::ErrorOf(nested.reply);
+  const std::string_view error = resp::ErrorOf(nested.reply);
   if (!error.empty()) block.RecordError(error);
   if (nested.refused) return block.RecordRejected(nested.command.id);
   block.Record(nested.command.id, static_cast<uint64_t>(nested.elapsed_ns));
@@ -306,7 +306,7 @@ void CommandRecorder::Scope::EndScript() { t_script_scope = script_->outer; }
 
 void CommandRecorder::Scope::AddNested(const commands::ScriptCommand& nested) {
   constexpr size_t kEntriesMax = 128;  // A script can cause any number of entries in each log.
-  if (const std::string_view error = protocol::ErrorOf(nested.reply); !error.empty())
+  if (const std::string_view error = resp::ErrorOf(nested.reply); !error.empty())
     script_->last_error = error;
   if (nested.denied && script_->denials.size() < kEntriesMax)
     script_->denials.push_back(nested.denied);
@@ -378,7 +378,7 @@ void CommandRecorder::Scope::Finish(uint64_t log_index) {
   block.Add(Counter::kCommandsProcessed);
   connection::ClientRecord::Count(session.record->commands_run,
                                   1 + (script_ != nullptr ? script_->commands : 0));
-  const std::string_view error = protocol::ErrorOf(std::string_view(replies_).substr(begin_));
+  const std::string_view error = resp::ErrorOf(std::string_view(replies_).substr(begin_));
   if (!error.empty()) {
     block.RecordFailed(command.id);
     const bool counted = script_ != nullptr && !script_->last_error.empty() &&

@@ -12,14 +12,14 @@
 #include <string_view>
 #include <vector>
 
-#include "acl/audit_log.h"
-#include "acl/permissions.h"
 #include "base/clock.h"
-#include "pubsub/monitors.h"
+#include "clients/pubsub/monitors.h"
+#include "commands/acl/audit_log.h"
+#include "commands/acl/permissions.h"
+#include "commands/scripting/script_host.h"
 #include "request/batch.h"
 #include "request/stats.h"
 #include "request/transaction.h"
-#include "scripting/script_host.h"
 
 namespace kiwi::request {
 

@@ -9,17 +9,17 @@
 #include <utility>
 #include <vector>
 
-#include "acl/users.h"
 #include "base/numbers.h"
 #include "base/text.h"
 #include "base/trace.h"
+#include "clients/connection/client_registry.h"
+#include "clients/pubsub/tracking.h"
+#include "commands/acl/users.h"
 #include "commands/core/args.h"
 #include "commands/core/client_info.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
-#include "connection/client_registry.h"
-#include "pubsub/tracking.h"
 #include "request/request_path.h"
 
 namespace kiwi::commands {

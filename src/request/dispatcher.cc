@@ -12,8 +12,8 @@
 
 namespace kiwi::request {
 
-using runtime::Affinity;
-using runtime::Priority;
+using scheduler::Affinity;
+using scheduler::Priority;
 
 // --- backpressure ---
 
@@ -158,8 +158,8 @@ SubmitResult Dispatcher::Submit(Batch& batch) {
   return {.ticket = channel_.Push(&batch, batch.priority(), affinity)};
 }
 
-bool Dispatcher::Withdraw(runtime::WaitTicket ticket, Priority priority) {
-  if (ticket == runtime::kDidNotWait || !channel_.Withdraw(ticket, priority)) return false;
+bool Dispatcher::Withdraw(scheduler::WaitTicket ticket, Priority priority) {
+  if (ticket == scheduler::kDidNotWait || !channel_.Withdraw(ticket, priority)) return false;
   OnBatchBack();
   return true;
 }
@@ -173,8 +173,8 @@ void Dispatcher::PushWithoutWaiting(Batch& batch, Affinity affinity) {
 void Dispatcher::AskBreaker(Batch& batch) {
   const auto admission =
       breaker_.Admit(batch.priority(), batch.submission.judged, batch.submission.since_ns);
-  batch.submission.refused = admission.verdict == runtime::CircuitBreaker::Verdict::kRefused;
-  batch.submission.probe = admission.verdict == runtime::CircuitBreaker::Verdict::kProbe;
+  batch.submission.refused = admission.verdict == scheduler::CircuitBreaker::Verdict::kRefused;
+  batch.submission.probe = admission.verdict == scheduler::CircuitBreaker::Verdict::kProbe;
   batch.watched.probe = admission.probe;
 }
 
@@ -223,10 +223,10 @@ void Dispatcher::EndPauseInTime(int64_t now_ms) {
 
 config::Rows DispatchRows(DispatchOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
-  constexpr auto kCritical = static_cast<size_t>(runtime::Priority::kCritical);
-  constexpr auto kHigh = static_cast<size_t>(runtime::Priority::kHigh);
-  constexpr auto kNormal = static_cast<size_t>(runtime::Priority::kNormal);
-  constexpr auto kLow = static_cast<size_t>(runtime::Priority::kLow);
+  constexpr auto kCritical = static_cast<size_t>(scheduler::Priority::kCritical);
+  constexpr auto kHigh = static_cast<size_t>(scheduler::Priority::kHigh);
+  constexpr auto kNormal = static_cast<size_t>(scheduler::Priority::kNormal);
+  constexpr auto kLow = static_cast<size_t>(scheduler::Priority::kLow);
   constexpr int64_t kQueueMax = 1 << 24;
   return {
       Bool("runtime.inline-execution", &o.inline_execution, "yes", kMutable,

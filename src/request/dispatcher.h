@@ -11,6 +11,7 @@
 #include <string_view>
 #include <unordered_map>
 
+#include "base/scheduler/priority_channel.h"
 #include "commands/core/command.h"
 #include "config/option.h"
 #include "keyspace/keyspace.h"
@@ -18,7 +19,6 @@
 #include "net/loop.h"
 #include "net/loop_pool.h"
 #include "request/breaker.h"
-#include "runtime/priority_channel.h"
 
 namespace kiwi::request {
 
@@ -213,15 +213,15 @@ class LoopState {
 // --- the dispatcher ---
 
 struct SubmitResult {
-  bool paused = false;                                // CLIENT PAUSE holds the batch back.
-  runtime::WaitTicket ticket = runtime::kDidNotWait;  // Set if the batch's level was full.
+  bool paused = false;                                    // CLIENT PAUSE holds the batch back.
+  scheduler::WaitTicket ticket = scheduler::kDidNotWait;  // Set if the batch's level was full.
 };
 
 // The class is thread-safe.
 class Dispatcher {
  public:
   // The arguments must outlive all submitted batches.
-  Dispatcher(runtime::PriorityChannel* channel, Breaker* breaker, net::LoopPool* loops)
+  Dispatcher(scheduler::PriorityChannel* channel, Breaker* breaker, net::LoopPool* loops)
       : channel_(*channel), breaker_(*breaker), loops_(*loops) {}
 
   // --- sessions ---
@@ -229,7 +229,7 @@ class Dispatcher {
   // `paused`, the session keeps the batch and submits it again when its loop says so.
   SubmitResult Submit(Batch& batch);
   // Gives a batch that still waits for room back to its session. Returns false if it is too late.
-  bool Withdraw(runtime::WaitTicket ticket, runtime::Priority priority);
+  bool Withdraw(scheduler::WaitTicket ticket, scheduler::Priority priority);
   // Queues a batch for a further pass or after a wait. If the queue of its priority is full, a fast batch is queued
   // with Priority::kCritical instead, and a slow one waits for room.
   void Resume(Batch& batch);
@@ -266,10 +266,10 @@ class Dispatcher {
 
  private:
   void AskBreaker(Batch& batch);
-  void PushWithoutWaiting(Batch& batch, runtime::Affinity affinity);
-  runtime::Affinity AffinityOf(const Batch& batch) const;
+  void PushWithoutWaiting(Batch& batch, scheduler::Affinity affinity);
+  scheduler::Affinity AffinityOf(const Batch& batch) const;
 
-  runtime::PriorityChannel& channel_;
+  scheduler::PriorityChannel& channel_;
   Breaker& breaker_;
   net::LoopPool& loops_;
   std::atomic<size_t> under_way_{0};
@@ -280,7 +280,7 @@ class Dispatcher {
 };
 
 struct DispatchOptions {
-  runtime::ChannelOptions channel;
+  scheduler::ChannelOptions channel;
   bool inline_execution = false;
   bool reserve_worker = false;
   bool read_only = false;

@@ -13,19 +13,19 @@
 #include <utility>
 #include <vector>
 
-#include "acl/users.h"
 #include "base/log.h"
 #include "base/random.h"
+#include "commands/acl/users.h"
+#include "commands/shared_state.h"
 #include "datadir/small_file.h"
 #include "datadir/state_store.h"
-#include "identity/admission.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/checkpoint_loader.h"
 #include "raft/core/confchange.h"
+#include "raft/identity/admission.h"
+#include "raft/log/segment_log.h"
 #include "raft/node/entry_codec.h"
-#include "raft/storage/segment_log.h"
 #include "request/applier.h"
-#include "shard/log/shared_state.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
 #include "storage/kv/backend_names.h"
@@ -866,7 +866,7 @@ constexpr uint64_t kLogPieceBytes = 1 << 20;
 
 void ApplyIfAboutUsers(commands::Args args, keyspace::Records& records) {
   std::string unused;
-  protocol::ReplyWriter reply(&unused, 2);
+  resp::ReplyWriter reply(&unused, 2);
   acl::ApplyUsersCommand(records, args, reply);
   commands::CopySharedUsers(records, args);
 }

@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/metrics/report.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "config/option.h"
@@ -27,11 +28,10 @@
 #include "keyspace/checkpoint.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/records.h"
-#include "metrics/report.h"
 #include "raft/core/storage.h"
+#include "raft/log/durable_log.h"
+#include "raft/log/open_log.h"
 #include "raft/node/node.h"
-#include "raft/storage/durable_log.h"
-#include "raft/storage/open_log.h"
 #include "request/applier.h"
 #include "storage/crypt/keyring.h"
 #include "storage/fs/directory_lock.h"

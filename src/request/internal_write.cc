@@ -3,13 +3,13 @@
 #include <chrono>
 #include <utility>
 
-#include "acl/users.h"
 #include "base/mutex.h"
 #include "base/numbers.h"
-#include "protocol/reply_check.h"
+#include "commands/acl/users.h"
+#include "commands/shared_state.h"
+#include "net/resp/reply_check.h"
 #include "request/errors.h"
 #include "request/thread_state.h"
-#include "shard/log/shared_state.h"
 
 namespace kiwi::request {
 
@@ -21,8 +21,8 @@ Status StaleUserError() {
 }
 
 WriteResult ParseWriteReply(std::string resp) {
-  if (const std::string_view error = protocol::ErrorOf(resp); !error.empty()) {
-    const bool transient = protocol::ErrorCode(error) == "TRYAGAIN";
+  if (const std::string_view error = resp::ErrorOf(resp); !error.empty()) {
+    const bool transient = resp::ErrorCode(error) == "TRYAGAIN";
     return Status(transient ? StatusCode::kBusy : StatusCode::kInvalidArgument, std::string(error));
   }
   uint64_t count = 0;
@@ -64,8 +64,8 @@ WriteResult ExecuteSharedChange(ClientWriteScope& client, const std::vector<std:
     commands::SharedOutcome outcome = client.shared()->Change(
         {.args = args, .user = client.user().name, .user_digest = client.user().digest});
     client.NoteSharedChange(std::move(outcome.incomplete));
-    if (const std::string_view error = protocol::ErrorOf(outcome.reply);
-        protocol::ErrorCode(error) == "UNKNOWN") {
+    if (const std::string_view error = resp::ErrorOf(outcome.reply);
+        resp::ErrorCode(error) == "UNKNOWN") {
       client.NoteUnknownOutcome();
       return Status(StatusCode::kNoQuorum, std::string(error));
     }
@@ -82,14 +82,14 @@ std::string ToResp(const WriteResult& result) {
   return result.ok() ? result->resp : "-" + std::string(result.status().message()) + "\r\n";
 }
 
-InternalWrite::InternalWrite(runtime::Priority priority, int db, std::vector<std::string> args,
+InternalWrite::InternalWrite(scheduler::Priority priority, int db, std::vector<std::string> args,
                              Done done)
     : priority_(priority), db_(db), args_(std::move(args)), done_(std::move(done)) {
   const std::vector<std::string_view> views(args_.begin(), args_.end());
   raft::AppendCommand(static_cast<uint64_t>(db), views, &record_);
 }
 
-void InternalWrite::Propose(raft::Node& node, runtime::Priority priority, int db,
+void InternalWrite::Propose(raft::Node& node, scheduler::Priority priority, int db,
                             const std::vector<std::string>& args, Done done) {
   // Finish frees the write. The node always ends a proposal with Applied, Skipped or Failed.
   auto write =
@@ -97,7 +97,7 @@ void InternalWrite::Propose(raft::Node& node, runtime::Priority priority, int db
   node.Propose(write.release());
 }
 
-void InternalWrite::ProposeBulk(raft::Node& node, runtime::Priority priority, uint64_t growth,
+void InternalWrite::ProposeBulk(raft::Node& node, scheduler::Priority priority, uint64_t growth,
                                 std::vector<std::string> args, Done done) {
   auto write = std::unique_ptr<InternalWrite>(
       new InternalWrite(priority, 0, std::move(args), std::move(done)));
@@ -110,7 +110,7 @@ void InternalWrite::ProposeBulk(raft::Node& node, runtime::Priority priority, ui
 void InternalWrite::ProposeGuarded(raft::Node& node, int db, const std::vector<std::string>& args,
                                    ClientWriteScope* client, uint64_t* user_digest, Done done) {
   auto write = std::unique_ptr<InternalWrite>(
-      new InternalWrite(runtime::Priority::kNormal, db, args, std::move(done)));
+      new InternalWrite(scheduler::Priority::kNormal, db, args, std::move(done)));
   write->client_ = client;
   write->user_digest_ = user_digest;
   write->Guard(client->user().name, *user_digest);
@@ -120,7 +120,7 @@ void InternalWrite::ProposeGuarded(raft::Node& node, int db, const std::vector<s
 void InternalWrite::ProposeForUser(raft::Node& node, const std::vector<std::string>& args,
                                    const std::string& user, uint64_t user_digest, Done done) {
   auto write = std::unique_ptr<InternalWrite>(
-      new InternalWrite(runtime::Priority::kNormal, 0, args, std::move(done)));
+      new InternalWrite(scheduler::Priority::kNormal, 0, args, std::move(done)));
   write->Guard(user, user_digest);
   node.Propose(write.release());
 }
@@ -165,7 +165,7 @@ WriteResult ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std
   ClientWriteScope* const client = ClientWriteScope::Current();
   if (client == nullptr) {
     return AwaitResult(node, [&](InternalWrite::Done done) {
-      InternalWrite::Propose(node, runtime::Priority::kNormal, db, args, std::move(done));
+      InternalWrite::Propose(node, scheduler::Priority::kNormal, db, args, std::move(done));
     });
   }
   if (client->shared() != nullptr && commands::IsSharedChange(args))
@@ -184,8 +184,7 @@ WriteResult ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std
 Status ExecuteInternalChange(raft::Node& node, const std::vector<std::string>& args) {
   const WriteResult result = ExecuteInternalWrite(node, 0, args);
   if (result.ok()) return {};
-  return {StatusCode::kUnavailable,
-          std::string(protocol::WithoutErrPrefix(result.status().message()))};
+  return {StatusCode::kUnavailable, std::string(resp::WithoutErrPrefix(result.status().message()))};
 }
 
 }  // namespace kiwi::request

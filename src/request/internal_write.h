@@ -97,11 +97,11 @@ class InternalWrite final : public raft::Proposal {
   // Proposes a write command of the command table, whose name is args[0]. A write that is lost with
   // its leader fails instead of being retried, because the new leader makes such decisions again.
   // Call Node::Kick once after a series of calls.
-  static void Propose(raft::Node& node, runtime::Priority priority, int db,
+  static void Propose(raft::Node& node, scheduler::Priority priority, int db,
                       const std::vector<std::string>& args, Done done);
   // Proposes a write that adds `growth` bytes and yields to other writes. Call Node::WakeLog once
   // after a series of calls.
-  static void ProposeBulk(raft::Node& node, runtime::Priority priority, uint64_t growth,
+  static void ProposeBulk(raft::Node& node, scheduler::Priority priority, uint64_t growth,
                           std::vector<std::string> args, Done done);
   // Proposes a write that is skipped unless the client's ACL user still has the digest `*user_digest`. If it is
   // skipped, `*user_digest` is set to the current digest. Otherwise the write reports its log index to `client`. Both
@@ -123,7 +123,7 @@ class InternalWrite final : public raft::Proposal {
 
   // --- raft::Proposal ---
   std::string_view records() const override { return record_; }
-  runtime::Priority priority() const override { return priority_; }
+  scheduler::Priority priority() const override { return priority_; }
   bool slow() const override { return true; }
   bool has_client() const override { return false; }
   bool WantsRetry() const override { return retries_; }
@@ -132,11 +132,11 @@ class InternalWrite final : public raft::Proposal {
   void Failed(raft::ProposalError error) override;
 
  private:
-  InternalWrite(runtime::Priority priority, int db, std::vector<std::string> args, Done done);
+  InternalWrite(scheduler::Priority priority, int db, std::vector<std::string> args, Done done);
   void Guard(const std::string& user, uint64_t digest);
   void Finish(WriteResult result);
 
-  const runtime::Priority priority_;
+  const scheduler::Priority priority_;
   const int db_;
   const std::vector<std::string> args_;
   std::string record_;

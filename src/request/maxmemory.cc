@@ -251,7 +251,7 @@ uint64_t Evictor::EvictWorst(EvictionPolicy policy, const KeyTotals& totals, uin
       if (result.ok()) stats_->Local().Add(Counter::kEvictedKeys, result->count);
       if (on_reply) on_reply(result);
     };
-    InternalWrite::Propose(*node_, runtime::Priority::kHigh, db, record.args, std::move(done));
+    InternalWrite::Propose(*node_, scheduler::Priority::kHigh, db, record.args, std::move(done));
   }
   return bytes;
 }

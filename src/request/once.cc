@@ -11,11 +11,11 @@
 #include "commands/core/handler_call.h"
 #include "commands/core/once_call.h"
 #include "commands/core/spec.h"
+#include "commands/scripting/script_call.h"
 #include "keyspace/change.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/types/string_value.h"
-#include "protocol/reply_check.h"
-#include "scripting/script_call.h"
+#include "net/resp/reply_check.h"
 
 namespace kiwi::commands {
 namespace {
@@ -87,13 +87,13 @@ void ReplyFromReceipt(Context& ctx, const keyspace::Object& object, const Logged
   rest.remove_prefix(logged.fingerprint.size());
   if (rest.empty())
     return ctx.reply.Error("NOREPLY the command has run, but its reply was too large to keep");
-  if (rest.size() > kReceiptReplyBytesMax || !protocol::IsOneReply(rest, logged.resp_version))
+  if (rest.size() > kReceiptReplyBytesMax || !resp::IsOneReply(rest, logged.resp_version))
     return ctx.reply.Error(kNoReceipt);
   ctx.reply.buffer().append(rest);
 }
 
 // Runs a call inside ONCE. No part of its reply is deferred, because every node needs the whole reply for the receipt.
-void CallNested(Context& ctx, const InnerCall& call, protocol::ReplyWriter& reply) {
+void CallNested(Context& ctx, const InnerCall& call, resp::ReplyWriter& reply) {
   CallHandler(ctx.keyspace, call.command,
               {.args = call.args,
                .db = ctx.db.index(),
@@ -110,7 +110,7 @@ void StoreReceipt(Context& ctx, std::string_view fingerprint, std::string_view r
   if (reply.size() <= kReceiptReplyBytesMax) receipt.append(reply);
   const std::string_view args[] = {"set", ctx.args[1], receipt, "ex", ctx.args[2]};
   std::string ignored;
-  protocol::ReplyWriter writer(&ignored, 2);
+  resp::ReplyWriter writer(&ignored, 2);
   CallNested(ctx, {*CommandTable::Get().Find(args), args}, writer);
 }
 
@@ -131,7 +131,7 @@ void RunOnce(Context& ctx) {
   // Use the logged protocol version, not that of ctx.reply, so that all nodes store the same reply.
   std::string& replies = ctx.reply.buffer();
   const size_t begin = replies.size();
-  protocol::ReplyWriter reply(&replies, logged.resp_version);
+  resp::ReplyWriter reply(&replies, logged.resp_version);
   CallNested(ctx, *inner, reply);
   if (runs) StoreReceipt(ctx, logged.fingerprint, std::string_view(replies).substr(begin));
 }

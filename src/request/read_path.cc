@@ -7,12 +7,12 @@
 #include "base/random.h"
 #include "base/thresholds.h"
 #include "commands/core/handler_call.h"
+#include "commands/scripting/function.h"
 #include "raft/node/read_queue.h"
 #include "request/command_kind.h"
 #include "request/dispatcher.h"
 #include "request/internal_write.h"
 #include "request/thread_state.h"
-#include "scripting/function.h"
 
 namespace kiwi::request {
 
@@ -22,7 +22,7 @@ using commands::CommandTable;
 using keyspace::AccessContext;
 using keyspace::LockMode;
 using keyspace::StripeLock;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 namespace {
 

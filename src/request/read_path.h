@@ -7,11 +7,11 @@
 #include <string>
 #include <vector>
 
+#include "clients/pubsub/keyspace_events.h"
 #include "commands/core/server_view.h"
 #include "keyspace/due_keys.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/slot_states.h"
-#include "pubsub/keyspace_events.h"
 #include "raft/node/node.h"
 #include "request/batch.h"
 #include "request/command_recorder.h"
@@ -53,10 +53,10 @@ class ReadPath {
   // Runs and reports a call whose stripes are held. Large parts of the reply go to `deferred`,
   // unless it is null.
   void Run(Batch& batch, const Call& call, const keyspace::AccessContext& access,
-           commands::DeferredReply* deferred, protocol::ReplyWriter& reply);
+           commands::DeferredReply* deferred, resp::ReplyWriter& reply);
   // Run consists of these two steps. A caller that may discard the reply calls Attempt, and Report only if it keeps it.
   void Attempt(SessionState& session, const Call& call, keyspace::AccessContext access,
-               Lookups* lookups, commands::DeferredReply* deferred, protocol::ReplyWriter& reply,
+               Lookups* lookups, commands::DeferredReply* deferred, resp::ReplyWriter& reply,
                commands::ScriptRun* script = nullptr);
   void Report(const Lookups& lookups);
   // Appends deferred parts until `replies` has `bytes_max`. Returns false if the read must be

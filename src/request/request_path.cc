@@ -92,7 +92,7 @@ void AddBackpressureStats(const Backpressure& backpressure, const net::LoopPool&
 }
 
 void AddBreakerLevelStats(const BreakerStatus::Level& level, const metrics::Rows& rows) {
-  rows.Field("", runtime::BreakerStateName(level.state));
+  rows.Field("", scheduler::BreakerStateName(level.state));
   rows.Gauge({"kiwi_breaker_state", "State of the circuit breaker: 0 closed, 1 open, 2 half open."},
              static_cast<int>(level.state));
   rows.Counter("_opened", {"kiwi_breaker_opened_total", "Times that the circuit breaker opened."},
@@ -100,8 +100,9 @@ void AddBreakerLevelStats(const BreakerStatus::Level& level, const metrics::Rows
   rows.Counter("_refused",
                {"kiwi_breaker_refused_total", "Requests refused by an open circuit breaker."},
                level.refused);
-  for (size_t i = 0; i < runtime::kFailureKinds; ++i) {
-    const std::string_view kind = runtime::FailureKindName(static_cast<runtime::FailureKind>(i));
+  for (size_t i = 0; i < scheduler::kFailureKinds; ++i) {
+    const std::string_view kind =
+        scheduler::FailureKindName(static_cast<scheduler::FailureKind>(i));
     rows.With("kind", kind, "_failures_")
         .Counter(kind,
                  {"kiwi_breaker_failures_total",
@@ -119,10 +120,10 @@ void AddBreakerLevelStats(const BreakerStatus::Level& level, const metrics::Rows
 }
 
 void AddBreakerStats(const BreakerStatus& status, const metrics::Rows& rows) {
-  using runtime::Priority;
+  using scheduler::Priority;
   rows.Field("breaker_enabled", status.enabled ? "yes" : "no");
   for (const Priority priority : {Priority::kHigh, Priority::kNormal, Priority::kLow}) {
-    const std::string name(runtime::PriorityName(priority));
+    const std::string name(scheduler::PriorityName(priority));
     AddBreakerLevelStats(status.levels[static_cast<size_t>(priority)],
                          rows.With("priority", name, "breaker_" + name));
   }
@@ -132,8 +133,8 @@ void AddBreakerStats(const BreakerStatus& status, const metrics::Rows& rows) {
     const auto& transition = status.transitions[status.transitions.size() - 1 - i];
     std::string text = fmt::format(
         "ms_ago={},level={},from={},to={},cause={}", status.now_ms - transition.at_ms,
-        runtime::PriorityName(transition.level), runtime::BreakerStateName(transition.from),
-        runtime::BreakerStateName(transition.to), runtime::BreakerCauseName(transition.cause));
+        scheduler::PriorityName(transition.level), scheduler::BreakerStateName(transition.from),
+        scheduler::BreakerStateName(transition.to), scheduler::BreakerCauseName(transition.cause));
     if (transition.requests > 0)
       text += fmt::format(",failures={},requests={}", transition.failures, transition.requests);
     rows.Field("breaker_transition_" + std::to_string(i), text);

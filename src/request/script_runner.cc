@@ -8,10 +8,10 @@
 #include "base/thresholds.h"
 #include "commands/core/pubsub_view.h"
 #include "commands/core/renames.h"
+#include "commands/scripting/lua/function.h"
+#include "commands/scripting/script_host.h"
 #include "request/errors.h"
 #include "request/thread_state.h"
-#include "script/function.h"
-#include "scripting/script_host.h"
 
 namespace kiwi::request {
 
@@ -23,7 +23,7 @@ using commands::ScriptTarget;
 namespace {
 
 bool AllowsWrites(const commands::Command& command, const ScriptTarget& target) {
-  return command.Is(commands::kWrite) && (target.flags & script::kNoWrites) == 0;
+  return command.Is(commands::kWrite) && (target.flags & lua::kNoWrites) == 0;
 }
 
 uint64_t ExtraBytes(const ScriptTarget& target) {
@@ -34,8 +34,7 @@ uint64_t ExtraBytes(const ScriptTarget& target) {
 
 // Returns true for a function, or a script with a shebang line, that lacks the flag no-writes.
 bool DeclaresWrites(const ScriptTarget& target) {
-  return target.program != nullptr &&
-         (target.flags & (script::kUndeclared | script::kNoWrites)) == 0;
+  return target.program != nullptr && (target.flags & (lua::kUndeclared | lua::kNoWrites)) == 0;
 }
 
 // Returns true if the call names a script that the pass's pending writes may store or flush.
@@ -87,7 +86,7 @@ Step ScriptRunner::Attach(Batch& batch, Request& request, const ScriptTarget& ta
 }
 
 void ScriptRunner::RunInPlace(Batch& batch, const Request& request, const Call& call,
-                              const keyspace::AccessContext& access, protocol::ReplyWriter& reply) {
+                              const keyspace::AccessContext& access, resp::ReplyWriter& reply) {
   const ScriptTarget target = commands::FindScript(call.args, keyspace_->scripts());
   ScriptRun run{.target = target,
                 .held = keyspace::StripeSet::All(),
@@ -110,13 +109,13 @@ void ScriptRunner::RunInPlace(Batch& batch, const Request& request, const Call& 
 // line declare nothing, so they fail only when they write.
 std::optional<Step> ScriptRunner::AdmitFlags(Batch& batch, Request& request,
                                              const ScriptTarget& target) {
-  if (admission_->cluster_enabled() && (target.flags & script::kNoCluster) != 0) {
+  if (admission_->cluster_enabled() && (target.flags & lua::kNoCluster) != 0) {
     return recorder_->Reject(batch, request,
                              "ERR Can not run script on cluster, 'no-cluster' flag is set.");
   }
   if (!DeclaresWrites(target)) return std::nullopt;
   if (const std::optional<Step> step = admission_->AdmitWrite(batch, request)) return step;
-  if (request.out_of_memory && (target.flags & script::kAllowOom) == 0) {
+  if (request.out_of_memory && (target.flags & lua::kAllowOom) == 0) {
     return recorder_->Reject(batch, request, kOutOfMemoryError);
   }
   return std::nullopt;
@@ -158,7 +157,7 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
       const keyspace::StripeLock lock(*keyspace_, stripes, keyspace::LockMode::kShared, may_block);
       if (!lock.held()) return batch.MoveToWorker();
       const HoldingStripes holding;
-      protocol::ReplyWriter reply(&replies, request.resp_version);
+      resp::ReplyWriter reply(&replies, request.resp_version);
       reads_->Attempt(batch.session(), call, reads_->Now(&due), &lookups, nullptr, reply, &run);
     }
     // Check for moved slots only after the run: a script without keys holds no stripe, so they may change meanwhile.
@@ -262,7 +261,7 @@ std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec) {
     if (MayOvertakePublish(batch, args, target)) return Step::kEndPass;
     if (const std::optional<Step> step = AdmitFlags(batch, exec, target)) return step;
     // A script that ran out of memory after another write would leave the transaction half done.
-    if (exec.out_of_memory && writes > 1 && (target.flags & script::kUndeclared) != 0) {
+    if (exec.out_of_memory && writes > 1 && (target.flags & lua::kUndeclared) != 0) {
       return recorder_->Reject(batch, exec, kOutOfMemoryError);
     }
     memory_->Expect(batch, ExtraBytes(target));

@@ -7,13 +7,13 @@
 #include <vector>
 
 #include "commands/core/pubsub_view.h"
+#include "commands/scripting/script_call.h"
 #include "keyspace/keyspace.h"
 #include "request/admission.h"
 #include "request/batch.h"
 #include "request/command_recorder.h"
 #include "request/maxmemory.h"
 #include "request/read_path.h"
-#include "scripting/script_call.h"
 
 namespace kiwi::request {
 
@@ -35,7 +35,7 @@ class ScriptRunner {
   // Runs and reports a script that cannot write and so is not logged. Used inside a transaction, and by the applier for
   // a script that follows a write of its pass. The caller holds all stripes.
   void RunInPlace(Batch& batch, const Request& request, const Call& call,
-                  const keyspace::AccessContext& access, protocol::ReplyWriter& reply);
+                  const keyspace::AccessContext& access, resp::ReplyWriter& reply);
   // Rejects a call inside MULTI if its program declares writes and this node refuses them. Returns
   // nullopt otherwise.
   std::optional<Step> AdmitQueued(Batch& batch, Request& request);

@@ -12,7 +12,7 @@
 #include "commands/core/args.h"
 #include "commands/core/renames.h"
 #include "net/loop_pool.h"
-#include "protocol/reply_writer.h"
+#include "net/resp/reply_writer.h"
 #include "request/admission.h"
 #include "request/blocking.h"
 #include "request/breaker.h"
@@ -24,7 +24,7 @@ namespace kiwi::request {
 
 using commands::Command;
 using commands::CommandTable;
-using runtime::Priority;
+using scheduler::Priority;
 
 namespace {
 
@@ -181,8 +181,8 @@ bool Session::ParseInput() {
   const int64_t bulk_max = path_.keyspace.Get(&keyspace::KeyspaceOptions::proto_max_bulk_len);
   (void)state_.login.Refresh();  // The batch runner refuses a deleted user.
   const bool authenticated = state_.authenticated();
-  const protocol::ParserLimits limits = {.max_bulk_bytes = static_cast<uint64_t>(bulk_max),
-                                         .authenticated = authenticated};
+  const resp::ParserLimits limits = {.max_bulk_bytes = static_cast<uint64_t>(bulk_max),
+                                     .authenticated = authenticated};
   // Before AUTH each request is executed on its own, since it may lift the limits for the next.
   const size_t max_requests = authenticated ? kMaxBatchRequests : 1;
   Requests& requests = batch_.requests;
@@ -193,11 +193,11 @@ bool Session::ParseInput() {
     const size_t first = parsed.size();
     size_t consumed = 0;
     const auto status = parser_.Next(input.substr(used), limits, &parsed, &consumed);
-    if (status == protocol::ParseStatus::kNeedMore) {
+    if (status == resp::ParseStatus::kNeedMore) {
       used += consumed;
       break;
     }
-    if (status == protocol::ParseStatus::kError) {
+    if (status == resp::ParseStatus::kError) {
       parse_failed_ = true;
       break;
     }
@@ -297,7 +297,7 @@ void Session::RunOnLoop() {
   const int64_t now_ns = SystemClock().MonotonicNs();
   if (!outcome.deferred.pending()) path_.dispatcher.OnBatchBack();
   in_flight_ = false;
-  room_ticket_ = runtime::kDidNotWait;
+  room_ticket_ = scheduler::kDidNotWait;
   if (batch_.submission.timed && !batch_.submission.refused)
     home_->CountResponse(Ticks::ToNs(outcome.times.dequeued, Ticks::Now()));
   if (!batch_.requests.own_pace())
@@ -432,7 +432,7 @@ void Session::SendPushes(int64_t now_ms) {
   // the thread that runs the batch owns them.
   if (!in_flight_ && !record_->Has(connection::ClientRecord::kCloseSoon) && queue->TakeAlert()) {
     std::string notices;
-    protocol::ReplyWriter writer(&notices, resp3 ? 3 : 2);
+    resp::ReplyWriter writer(&notices, resp3 ? 3 : 2);
     state_.subscriptions().EndRevoked(writer);
     CountOutput(notices.size());
     if (!notices.empty()) connection_->Write(std::string_view(notices));

@@ -11,11 +11,11 @@
 #include <string>
 #include <string_view>
 
-#include "connection/client_registry.h"
-#include "connection/client_settings.h"
-#include "connection/push_queue.h"
+#include "clients/connection/client_registry.h"
+#include "clients/connection/client_settings.h"
+#include "clients/connection/push_queue.h"
 #include "net/connection.h"
-#include "protocol/request_parser.h"
+#include "net/resp/request_parser.h"
 #include "request/batch.h"
 #include "request/batch_runner.h"
 #include "request/dispatcher.h"
@@ -112,16 +112,17 @@ class Session final : public net::Connection::Handler,
   ClientBatch batch_;
 
   BatchTracer tracer_;
-  protocol::RequestParser parser_;
+  resp::RequestParser parser_;
   std::string protocol_error_;
   bool parse_failed_ = false;
   bool in_flight_ = false;  // The batch is queued or executing.
   bool paused_ = false;     // CLIENT PAUSE holds the batch back.
   LoopState::WaitTicket pause_ticket_;
-  runtime::WaitTicket room_ticket_ = runtime::kDidNotWait;  // Set if the pass found its queue full.
-  bool move_wanted_ = false;  // The session moves to another loop after the pass.
-  bool moving_ = false;       // The session is between two loops, and registered with neither.
-  bool holds_loop_ = false;   // The closed session keeps its loop alive until the batch returns.
+  scheduler::WaitTicket room_ticket_ =
+      scheduler::kDidNotWait;  // Set if the pass found its queue full.
+  bool move_wanted_ = false;   // The session moves to another loop after the pass.
+  bool moving_ = false;        // The session is between two loops, and registered with neither.
+  bool holds_loop_ = false;    // The closed session keeps its loop alive until the batch returns.
   int64_t last_active_ms_ = 0;
   int64_t over_soft_since_ms_ = 0;
   int64_t unread_since_ns_ = 0;  // The start of the wait for the client to read, or 0.

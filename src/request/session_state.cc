@@ -3,11 +3,11 @@
 #include <algorithm>
 
 #include "base/clock.h"
-#include "pubsub/pubsub.h"
+#include "clients/pubsub/pubsub.h"
 
 namespace kiwi::request {
 
-using runtime::Priority;
+using scheduler::Priority;
 
 namespace {
 

@@ -12,22 +12,22 @@
 #include <utility>
 #include <vector>
 
-#include "acl/audit_log.h"
-#include "acl/users.h"
+#include "base/scheduler/priority.h"
 #include "base/status.h"
 #include "base/strangers.h"
 #include "base/trace.h"
+#include "clients/connection/client_registry.h"
+#include "clients/connection/client_settings.h"
+#include "clients/connection/push_queue.h"
+#include "clients/pubsub/channels.h"
+#include "clients/pubsub/monitors.h"
+#include "clients/pubsub/tracking.h"
+#include "clients/replicas/feed.h"
+#include "commands/acl/audit_log.h"
+#include "commands/acl/users.h"
 #include "commands/core/session_view.h"
-#include "connection/client_registry.h"
-#include "connection/client_settings.h"
-#include "connection/push_queue.h"
 #include "net/loop.h"
-#include "pubsub/channels.h"
-#include "pubsub/monitors.h"
-#include "pubsub/tracking.h"
-#include "replication/feed.h"
 #include "request/transaction.h"
-#include "runtime/priority.h"
 
 namespace kiwi::net {
 class LoopPool;
@@ -54,7 +54,7 @@ struct SessionServices {
   pubsub::Pubsub* pubsub = nullptr;
   pubsub::Monitors* monitors = nullptr;
   pubsub::Tracking* tracking = nullptr;
-  replication::ReplicationFeed* feed = nullptr;
+  replicas::ReplicationFeed* feed = nullptr;
   net::LoopPool* loops = nullptr;
   Stats* stats = nullptr;
   StageStats* stages = nullptr;
@@ -159,7 +159,7 @@ class SessionState final : public commands::SessionView {
 
   // --- requests ---
   // Returns the priority of a request. `command` is null for an unknown command.
-  runtime::Priority PriorityOf(const commands::Command* command) const {
+  scheduler::Priority PriorityOf(const commands::Command* command) const {
     return priority_chosen_ || command == nullptr
                ? ChosenPriority()
                : services_.settings->DefaultPriority(*command, login.priority_table());
@@ -231,11 +231,11 @@ class SessionState final : public commands::SessionView {
   void Reset() override;
   bool in_transaction() const override { return multi.open || multi.executing; }
   pubsub::Subscriptions& subscriptions() override { return subscriptions_; }
-  replication::ReplicaClient& replica() override { return replica_; }
+  replicas::ReplicaClient& replica() override { return replica_; }
   pubsub::ClientTracking& tracking() override { return tracking_; }
 
  private:
-  runtime::Priority ChosenPriority() const;
+  scheduler::Priority ChosenPriority() const;
 
   const SessionServices& services_;
   const bool is_local_;
@@ -257,7 +257,7 @@ class SessionState final : public commands::SessionView {
   std::string name_;
   pubsub::Subscriptions subscriptions_;
   pubsub::ClientTracking tracking_;
-  replication::ReplicaClient replica_;
+  replicas::ReplicaClient replica_;
 };
 
 }  // namespace kiwi::request

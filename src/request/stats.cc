@@ -304,7 +304,7 @@ StageDurations MeasureStages(const PassTimes& times, uint64_t now) {
   return stages;
 }
 
-void StageBlock::Record(runtime::Priority priority, const StageDurations& stages,
+void StageBlock::Record(scheduler::Priority priority, const StageDurations& stages,
                         std::span<const CommandCount> commands) {
   const auto level = static_cast<size_t>(priority);
   const auto record = [&stages](Cells& cells, uint64_t n) {
@@ -332,7 +332,7 @@ StageStats::Totals StageStats::Sum() const {
     for (size_t i = 0; i < kStageCount; ++i) (*sums)[i].Add(cells[i]);
   };
   blocks_.ForEach([&](const StageBlock& block) {
-    for (size_t p = 0; p < runtime::kPriorityCount; ++p) {
+    for (size_t p = 0; p < scheduler::kPriorityCount; ++p) {
       add(block.batches_[p], &totals.batches[p]);
       totals.totals[p].Add(block.totals_[p]);
     }
@@ -356,8 +356,8 @@ StageStats::Reads StageStats::SumReads() const {
 
 namespace {
 
-constexpr runtime::Priority kClientPriorities[] = {
-    runtime::Priority::kHigh, runtime::Priority::kNormal, runtime::Priority::kLow};
+constexpr scheduler::Priority kClientPriorities[] = {
+    scheduler::Priority::kHigh, scheduler::Priority::kNormal, scheduler::Priority::kLow};
 
 const std::string& NameOfCommand(int id) {
   return commands::CommandTable::Get().ById(id).full_name;
@@ -391,12 +391,13 @@ void AddCounterStats(const Stats& stats, metrics::Report& out) {
                   count(Counter::kErrorReplies));
   rows.Resettable("client_query_buffer_limit_disconnections", count(Counter::kInputLimitCloses));
   rows.Resettable("client_output_buffer_limit_disconnections", count(Counter::kOutputLimitCloses));
-  rows.Counters(
-      {"kiwi_requests_total", "Requests sent by clients."}, [&](metrics::Samples& samples) {
-        for (const runtime::Priority priority : kClientPriorities) {
-          samples.Add({{"priority", runtime::PriorityName(priority)}}, count(RequestsOf(priority)));
-        }
-      });
+  rows.Counters({"kiwi_requests_total", "Requests sent by clients."},
+                [&](metrics::Samples& samples) {
+                  for (const scheduler::Priority priority : kClientPriorities) {
+                    samples.Add({{"priority", scheduler::PriorityName(priority)}},
+                                count(RequestsOf(priority)));
+                  }
+                });
   rows.Zeros({"unexpected_error_replies", "total_eviction_exceeded_time",
               "current_eviction_exceeded_time", "migrate_cached_sockets",
               "dump_payload_sanitizations", "evicted_scripts"});
@@ -472,19 +473,19 @@ void AddStageStats(const StageStats::Totals& totals, const metrics::Rows& rows) 
   rows.Histograms({"kiwi_batch_seconds",
                    "Time from parsing a batch to handing its replies to the socket; sampled."},
                   [&](metrics::Samples& samples) {
-                    for (const runtime::Priority priority : kClientPriorities) {
-                      samples.Add({{"priority", runtime::PriorityName(priority)}},
+                    for (const scheduler::Priority priority : kClientPriorities) {
+                      samples.Add({{"priority", scheduler::PriorityName(priority)}},
                                   totals.totals[static_cast<size_t>(priority)]);
                     }
                   });
   rows.Histograms({"kiwi_batch_stage_seconds", "Time that batches spend in each stage; sampled."},
                   [&](metrics::Samples& samples) {
-                    for (const runtime::Priority priority : kClientPriorities) {
+                    for (const scheduler::Priority priority : kClientPriorities) {
                       const StageStats::Sums& sums = totals.batches[static_cast<size_t>(priority)];
                       for (size_t stage = 0; stage < kStageCount; ++stage) {
                         if (sums[stage].count() == 0) continue;
                         samples.Add({{"stage", kStageNames[stage]},
-                                     {"priority", runtime::PriorityName(priority)}},
+                                     {"priority", scheduler::PriorityName(priority)}},
                                     sums[stage]);
                       }
                     }

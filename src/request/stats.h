@@ -1,6 +1,6 @@
 // Counts requests by command and by hash slot, and times their stages.
 //
-// A thread records only into its own block (metrics/thread_blocks.h), which takes about 2 ns per
+// A thread records only into its own block (base/metrics/thread_blocks.h), which takes about 2 ns per
 // command. Readers sum the blocks. A reset stores the sums and subtracts them from then on, so it
 // needs no synchronization with the writers.
 #pragma once
@@ -17,12 +17,12 @@
 #include <vector>
 
 #include "base/hash.h"
+#include "base/metrics/histogram.h"
+#include "base/metrics/report.h"
+#include "base/metrics/thread_blocks.h"
 #include "base/mutex.h"
-#include "metrics/histogram.h"
-#include "metrics/report.h"
-#include "metrics/thread_blocks.h"
+#include "base/scheduler/priority.h"
 #include "raft/node/proposal.h"
-#include "runtime/priority.h"
 
 namespace kiwi::request {
 
@@ -112,10 +112,10 @@ enum class Counter : uint8_t {
   kStaleReadsRefused,
   kRequests,  // Critical requests. One counter for each lower priority follows.
   // Must stay last, because kCounterCount depends on it.
-  kRequestsOfLow = kRequests + static_cast<uint8_t>(runtime::Priority::kLow),
+  kRequestsOfLow = kRequests + static_cast<uint8_t>(scheduler::Priority::kLow),
 };
 inline constexpr size_t kCounterCount = static_cast<size_t>(Counter::kRequestsOfLow) + 1;
-constexpr Counter RequestsOf(runtime::Priority priority) {
+constexpr Counter RequestsOf(scheduler::Priority priority) {
   return static_cast<Counter>(static_cast<uint8_t>(Counter::kRequests) +
                               static_cast<uint8_t>(priority));
 }
@@ -289,7 +289,7 @@ class StageBlock {
     int command_id = 0;
     uint32_t count = 0;
   };
-  void Record(runtime::Priority priority, const StageDurations& stages,
+  void Record(scheduler::Priority priority, const StageDurations& stages,
               std::span<const CommandCount> commands);
   void RecordReads(ReadKind kind, const StageDurations& stages) {
     reads_[static_cast<size_t>(kind)].Record(stages.total_ns);
@@ -300,8 +300,8 @@ class StageBlock {
   using Cell = metrics::HistogramCell<metrics::CoarseBuckets>;
   using Cells = std::array<Cell, kStageCount>;
 
-  std::array<Cells, runtime::kPriorityCount> batches_;
-  std::array<Cell, runtime::kPriorityCount> totals_;
+  std::array<Cells, scheduler::kPriorityCount> batches_;
+  std::array<Cell, scheduler::kPriorityCount> totals_;
   std::array<Cell, kReadKinds> reads_;
   // Indexed by command id, and allocated on first use.
   std::vector<std::atomic<Cells*>> commands_;
@@ -322,8 +322,8 @@ class StageStats {
 
   using Sums = std::array<metrics::HistogramSum, kStageCount>;
   struct Totals {
-    std::array<Sums, runtime::kPriorityCount> batches;
-    std::array<metrics::HistogramSum, runtime::kPriorityCount> totals;
+    std::array<Sums, scheduler::kPriorityCount> batches;
+    std::array<metrics::HistogramSum, scheduler::kPriorityCount> totals;
     std::vector<Sums> commands;  // Indexed by command id. Unused commands have empty sums.
   };
   Totals Sum() const;

@@ -6,7 +6,7 @@
 
 namespace kiwi::request {
 
-using runtime::Priority;
+using scheduler::Priority;
 
 namespace {
 
@@ -52,9 +52,9 @@ thread_local Priority t_level = Priority::kCritical;
 RunningAt::RunningAt(Priority level) : before_(t_level) { t_level = level; }
 RunningAt::~RunningAt() { t_level = before_; }
 
-void RunMoreUrgent(runtime::PriorityChannel& channel) {
+void RunMoreUrgent(scheduler::PriorityChannel& channel) {
   for (int i = 0; i < kTasksBetweenSteps; ++i) {
-    runtime::Task* const task = channel.TryPopAbove(t_level);
+    scheduler::Task* const task = channel.TryPopAbove(t_level);
     if (task == nullptr) return;
     task->Run();
   }

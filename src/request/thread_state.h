@@ -4,10 +4,10 @@
 
 #include <cstdint>
 
+#include "base/scheduler/priority.h"
+#include "base/scheduler/priority_channel.h"
 #include "base/thread.h"
 #include "net/loop.h"
-#include "runtime/priority.h"
-#include "runtime/priority_channel.h"
 
 namespace kiwi::request {
 
@@ -49,17 +49,17 @@ class HoldingStripes {
 // with a higher priority than the enclosing one.
 class RunningAt {
  public:
-  explicit RunningAt(runtime::Priority level);
+  explicit RunningAt(scheduler::Priority level);
   ~RunningAt();
   RunningAt(const RunningAt&) = delete;
   RunningAt& operator=(const RunningAt&) = delete;
 
  private:
-  const runtime::Priority before_;
+  const scheduler::Priority before_;
 };
 
 // Runs a few queued tasks whose priority is above the thread's. Call this between two steps of a
 // long read, while holding no lock.
-void RunMoreUrgent(runtime::PriorityChannel& channel);
+void RunMoreUrgent(scheduler::PriorityChannel& channel);
 
 }  // namespace kiwi::request

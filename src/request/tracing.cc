@@ -10,7 +10,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/trace.h"
-#include "connection/client_registry.h"
+#include "clients/connection/client_registry.h"
 
 namespace kiwi::request {
 
@@ -112,7 +112,7 @@ void BatchTracer::BeginSpan(const SpanContext& parent) {
                      {"db.operation.name", span.name},
                      {"db.namespace", std::to_string(batch_.session().db())},
                      {"network.transport", endpoint.unix_socket ? "unix" : "tcp"},
-                     {"kiwi.priority", std::string(runtime::PriorityName(requests.priority()))}};
+                     {"kiwi.priority", std::string(scheduler::PriorityName(requests.priority()))}};
   if (count > 1) {
     span.attributes.emplace_back("db.operation.batch.size", static_cast<int64_t>(count));
   }

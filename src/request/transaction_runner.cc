@@ -19,7 +19,7 @@ using commands::Special;
 using keyspace::AccessContext;
 using keyspace::LockMode;
 using keyspace::StripeLock;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 namespace {
 

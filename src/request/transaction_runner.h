@@ -44,7 +44,7 @@ class TransactionRunner {
   // Runs the transaction of `exec`, whose stripes are held. `seed` is the seed of its log record.
   // If `refusal` is not empty, it is the error reply and nothing runs.
   void Run(Batch& batch, const Request& exec, const keyspace::AccessContext& access, uint64_t seed,
-           protocol::ReplyWriter& reply, std::string_view refusal = {});
+           resp::ReplyWriter& reply, std::string_view refusal = {});
   // Appends the record of a logged EXEC again, after its user has changed.
   void LogAgain(Batch& batch, Request& exec);
 
@@ -54,7 +54,7 @@ class TransactionRunner {
   Step RunReadOnly(Batch& batch, Request& request);
   Step Log(Batch& batch, Request& request);
   void RunCommands(Batch& batch, const Request& exec, const keyspace::AccessContext& access,
-                   uint64_t seed, protocol::ReplyWriter& reply);
+                   uint64_t seed, resp::ReplyWriter& reply);
   Step AnswerStatus(Batch& batch, Request& request, std::string_view error = {});
 
   keyspace::Keyspace* const keyspace_;

@@ -173,7 +173,7 @@ void Upload::Begin(raft::Node& node, MemoryBudget& budget, Dispatcher& dispatche
 }
 
 void Upload::Drop(raft::Node& node, const std::string& id) {
-  InternalWrite::Propose(node, runtime::Priority::kLow, 0,
+  InternalWrite::Propose(node, scheduler::Priority::kLow, 0,
                          {std::string(commands::kDropUploadCommand), id},
                          [](const WriteResult&) {});
 }

@@ -14,13 +14,13 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/strangers.h"
+#include "clients/connection/client_registry.h"
+#include "clients/sentinel/service.h"
 #include "config/option.h"
-#include "connection/client_registry.h"
 #include "net/handshaker.h"
 #include "net/listener.h"
+#include "net/tls/store.h"
 #include "request/session.h"
-#include "sentinel/service.h"
-#include "tls/store.h"
 
 namespace kiwi::server {
 

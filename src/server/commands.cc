@@ -9,6 +9,7 @@
 #include "base/build.h"
 #include "base/glob.h"
 #include "base/hash.h"
+#include "base/metrics/report.h"
 #include "base/text.h"
 #include "commands/core/args.h"
 #include "commands/core/redact.h"
@@ -17,7 +18,6 @@
 #include "commands/core/spec.h"
 #include "config/config.h"
 #include "keyspace/slot_states.h"
-#include "metrics/report.h"
 #include "request/thread_state.h"
 #include "server/components.h"
 
@@ -26,10 +26,10 @@ namespace {
 
 // Lets the pool replace this worker while it waits for a configuration change. Such changes run one at a time, and in a
 // sharded cluster the running one may wait long for shard 1.
-std::optional<runtime::WorkerPool::LongWait> LongWaitIfSharded(Context& ctx) {
+std::optional<scheduler::WorkerPool::LongWait> LongWaitIfSharded(Context& ctx) {
   if (!ctx.keyspace.slots().sharded() || request::ThreadMayBlock() == MayBlock::kNo)
     return std::nullopt;
-  return std::optional<runtime::WorkerPool::LongWait>(std::in_place);
+  return std::optional<scheduler::WorkerPool::LongWait>(std::in_place);
 }
 
 // As in Redis, CONFIG GET shows this option only if it is named exactly, and never for a pattern.

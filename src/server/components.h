@@ -6,29 +6,30 @@
 
 #include "backup/backup.h"
 #include "base/random.h"
+#include "base/scheduler/priority_channel.h"
+#include "base/scheduler/worker_pool.h"
+#include "clients/connection/client_registry.h"
+#include "clients/connection/client_settings.h"
+#include "clients/pubsub/keyspace_events.h"
+#include "clients/pubsub/monitors.h"
+#include "clients/pubsub/pubsub.h"
+#include "clients/replicas/data_file.h"
+#include "clients/sentinel/service.h"
+#include "cluster/membership/cluster.h"
+#include "cluster/membership/cluster_config.h"
+#include "cluster/membership/services.h"
 #include "commands/core/server_view.h"
-#include "connection/client_registry.h"
-#include "connection/client_settings.h"
-#include "membership/cluster.h"
-#include "membership/cluster_config.h"
-#include "membership/services.h"
-#include "memory/client_evictor.h"
-#include "memory/defragmenter.h"
-#include "memory/reclaimer.h"
+#include "monitoring/services.h"
 #include "net/loop_pool.h"
-#include "pubsub/keyspace_events.h"
-#include "pubsub/monitors.h"
-#include "pubsub/pubsub.h"
-#include "replication/data_file.h"
 #include "request/admission.h"
 #include "request/breaker.h"
 #include "request/dispatcher.h"
 #include "request/engine.h"
+#include "request/memory/client_evictor.h"
+#include "request/memory/defragmenter.h"
+#include "request/memory/reclaimer.h"
 #include "request/request_path.h"
 #include "request/stats.h"
-#include "runtime/priority_channel.h"
-#include "runtime/worker_pool.h"
-#include "sentinel/service.h"
 #include "server/acceptor.h"
 #include "server/cron.h"
 #include "server/debug.h"
@@ -36,7 +37,6 @@
 #include "server/loop_driver.h"
 #include "server/options.h"
 #include "server/pool_autoscaler.h"
-#include "stats/services.h"
 
 namespace kiwi::server {
 
@@ -82,12 +82,12 @@ struct Components {
   request::Stats stats;
   request::StageStats stages;
   connection::ClientRegistry registry;
-  runtime::PriorityChannel channel;
-  runtime::WorkerPool workers;
+  scheduler::PriorityChannel channel;
+  scheduler::WorkerPool workers;
   request::RequestPath path;
   pubsub::Pubsub pubsub;
   pubsub::Tracking tracking;
-  replication::ReplicationFeed feed;
+  replicas::ReplicationFeed feed;
   pubsub::KeyspaceEvents keyspace_events;
   pubsub::Monitors monitors;
   request::Backpressure backpressure;
@@ -99,10 +99,10 @@ struct Components {
   LoopDriver loop_driver;
   net::LoopPool loops;
   PoolAutoscaler autoscaler;
-  replication::DataFileMaker data_files;
+  replicas::DataFileMaker data_files;
   membership::Services membership;
-  metrics::OtlpExporter span_exporter;
-  stats::Services monitoring;
+  monitoring::OtlpExporter span_exporter;
+  monitoring::Services monitoring;
   ApplyDispatcher apply_dispatcher;
 
   DebugPauses debug;

@@ -2,8 +2,8 @@
 
 #include <string>
 
-#include "memory/usage.h"
 #include "request/internal_write.h"
+#include "request/memory/usage.h"
 #include "request/thread_state.h"
 #include "server/components.h"
 
@@ -18,8 +18,8 @@ constexpr int64_t kMemoryMs = 500;
 
 Cron::Cron(Components* parts)
     : parts_(*parts),
-      loss_mark_task_(&parts->channel, runtime::Priority::kLow, runtime::Affinity::kWorkerOnly,
-                      [this](runtime::UniqueTask& task) { PersistLossMark(task); }) {}
+      loss_mark_task_(&parts->channel, scheduler::Priority::kLow, scheduler::Affinity::kWorkerOnly,
+                      [this](scheduler::UniqueTask& task) { PersistLossMark(task); }) {}
 
 void Cron::Attach(net::Loop& loop) {
   loop.AddTimer(kCronMs, [this] { Tick(); });
@@ -65,12 +65,12 @@ void Cron::LogWallClock() {
     return;
   if (wall_clock_under_way_.exchange(true)) return;
   request::InternalWrite::Propose(
-      node, runtime::Priority::kHigh, 0, {std::string(commands::kExpireCommand)},
+      node, scheduler::Priority::kHigh, 0, {std::string(commands::kExpireCommand)},
       [this](const request::WriteResult&) { wall_clock_under_way_ = false; });
   node.Kick(request::ThreadMayBlock());
 }
 
-void Cron::PersistLossMark(runtime::UniqueTask& task) {
+void Cron::PersistLossMark(scheduler::UniqueTask& task) {
   parts_.engine->PersistLossMark();
   task.Rearm();
 }

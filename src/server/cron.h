@@ -4,8 +4,8 @@
 #include <atomic>
 #include <cstdint>
 
+#include "base/scheduler/unique_task.h"
 #include "net/loop.h"
-#include "runtime/unique_task.h"
 
 namespace kiwi::server {
 
@@ -29,10 +29,10 @@ class Cron {
   // would keep using the old time, even after a restart.
   void LogWallClock();
   // Calls Engine::PersistLossMark on a worker, because that waits for the disk.
-  void PersistLossMark(runtime::UniqueTask& task);
+  void PersistLossMark(scheduler::UniqueTask& task);
 
   Components& parts_;
-  runtime::UniqueTask loss_mark_task_;
+  scheduler::UniqueTask loss_mark_task_;
   std::atomic<bool> housekeeping_paused_{false};
   std::atomic<bool> wall_clock_under_way_{false};
   int64_t memory_noted_ms_ = 0;

@@ -14,17 +14,17 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/numbers.h"
+#include "cluster/shards/sharding.h"
 #include "commands/core/args.h"
 #include "commands/core/command.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
+#include "commands/scripting/script_host.h"
 #include "keyspace/slot_states.h"
-#include "protocol/reply_check.h"
+#include "net/resp/reply_check.h"
 #include "request/thread_state.h"
-#include "scripting/script_host.h"
 #include "server/components.h"
-#include "sharding/sharding.h"
 
 namespace kiwi::server {
 
@@ -70,7 +70,7 @@ using keyspace::Db;
 using keyspace::Keyspace;
 using keyspace::Object;
 using keyspace::StripeSet;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 void ReplyAttribute(ReplyWriter& reply) {
   if (reply.resp3()) {
@@ -303,7 +303,7 @@ bool PopulateChunk(Context& ctx, const Population& population, int64_t begin, in
   if (reply.empty()) {
     ctx.reply.Error("ERR DEBUG POPULATE cannot write inside a transaction");
   } else {
-    ctx.reply.Error(protocol::ErrorOf(reply));
+    ctx.reply.Error(resp::ErrorOf(reply));
   }
   return false;
 }

@@ -4,7 +4,7 @@
 #include <atomic>
 #include <cstdint>
 
-#include "membership/local_node.h"
+#include "cluster/membership/local_node.h"
 
 namespace kiwi::server {
 

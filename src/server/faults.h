@@ -8,11 +8,11 @@
 #include <string>
 #include <vector>
 
+#include "base/fault/link_faults.h"
+#include "base/fault/skewed_clock.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "config/option.h"
-#include "fault/link_faults.h"
-#include "fault/skewed_clock.h"
 #include "storage/fs/fault_injection_fs.h"
 
 namespace kiwi::server {

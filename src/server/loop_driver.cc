@@ -18,7 +18,7 @@ constexpr int64_t kBreakerMs = 50;
 
 }  // namespace
 
-LoopDriver::LoopDriver(request::Engine* engine, runtime::PriorityChannel* channel,
+LoopDriver::LoopDriver(request::Engine* engine, scheduler::PriorityChannel* channel,
                        request::Backpressure* backpressure, request::Breaker* breaker,
                        pubsub::Pubsub* pubsub, Clock* clock)
     : engine_(engine),
@@ -38,7 +38,7 @@ void LoopDriver::SetUp(net::Loop& loop) {
 }
 
 bool LoopDriver::Drain(net::Loop& loop) {
-  runtime::Task* task = nullptr;
+  scheduler::Task* task = nullptr;
   const uint64_t start = Ticks::Now();
   request::SetCurrentLoop(&loop, start);
   request::LoopState::Of(loop).upcoming_keys().Prefetch(engine_->keyspace());
@@ -57,14 +57,14 @@ bool LoopDriver::Drain(net::Loop& loop) {
 }
 
 ApplyDispatcher::ApplyDispatcher(raft::Node* node, request::Dispatcher* dispatcher,
-                                 net::LoopPool* loops, runtime::PriorityChannel* channel)
+                                 net::LoopPool* loops, scheduler::PriorityChannel* channel)
     : node_(node),
       dispatcher_(dispatcher),
       loops_(loops),
-      inline_task_(channel, runtime::Priority::kCritical, runtime::Affinity::kAny,
-                   [this](runtime::UniqueTask& task) { Apply(task); }),
-      worker_task_(channel, runtime::Priority::kCritical, runtime::Affinity::kWorkerOnly,
-                   [this](runtime::UniqueTask& task) { Apply(task); }) {}
+      inline_task_(channel, scheduler::Priority::kCritical, scheduler::Affinity::kAny,
+                   [this](scheduler::UniqueTask& task) { Apply(task); }),
+      worker_task_(channel, scheduler::Priority::kCritical, scheduler::Affinity::kWorkerOnly,
+                   [this](scheduler::UniqueTask& task) { Apply(task); }) {}
 
 void ApplyDispatcher::Schedule(bool fast) {
   if (fast && dispatcher_->inline_execution()) {
@@ -74,7 +74,7 @@ void ApplyDispatcher::Schedule(bool fast) {
   }
 }
 
-void ApplyDispatcher::Apply(runtime::UniqueTask& task) {
+void ApplyDispatcher::Apply(scheduler::UniqueTask& task) {
   task.Rearm();
   node_->ApplyCommitted(request::ThreadMayBlock());
 }

@@ -2,15 +2,15 @@
 #pragma once
 
 #include "base/clock.h"
+#include "base/scheduler/priority_channel.h"
+#include "base/scheduler/unique_task.h"
+#include "clients/pubsub/pubsub.h"
 #include "net/loop.h"
 #include "net/loop_pool.h"
-#include "pubsub/pubsub.h"
 #include "raft/node/node.h"
 #include "request/breaker.h"
 #include "request/dispatcher.h"
 #include "request/engine.h"
-#include "runtime/priority_channel.h"
-#include "runtime/unique_task.h"
 
 namespace kiwi::server {
 
@@ -18,7 +18,7 @@ namespace kiwi::server {
 class LoopDriver {
  public:
   // The collaborators must outlive every call.
-  LoopDriver(request::Engine* engine, runtime::PriorityChannel* channel,
+  LoopDriver(request::Engine* engine, scheduler::PriorityChannel* channel,
              request::Backpressure* backpressure, request::Breaker* breaker, pubsub::Pubsub* pubsub,
              Clock* clock);
 
@@ -31,7 +31,7 @@ class LoopDriver {
   bool Drain(net::Loop& loop);
 
   request::Engine* const engine_;
-  runtime::PriorityChannel* const channel_;
+  scheduler::PriorityChannel* const channel_;
   request::Backpressure* const backpressure_;
   request::Breaker* const breaker_;
   pubsub::Pubsub* const pubsub_;
@@ -43,20 +43,20 @@ class ApplyDispatcher {
  public:
   // The collaborators must outlive every call.
   ApplyDispatcher(raft::Node* node, request::Dispatcher* dispatcher, net::LoopPool* loops,
-                  runtime::PriorityChannel* channel);
+                  scheduler::PriorityChannel* channel);
 
   // Queues an apply task. A net loop may run it if it is `fast` and inline execution is on. Otherwise
   // only a worker may.
   void Schedule(bool fast);
 
  private:
-  void Apply(runtime::UniqueTask& task);
+  void Apply(scheduler::UniqueTask& task);
 
   raft::Node* const node_;
   request::Dispatcher* const dispatcher_;
   net::LoopPool* const loops_;
-  runtime::UniqueTask inline_task_;
-  runtime::UniqueTask worker_task_;
+  scheduler::UniqueTask inline_task_;
+  scheduler::UniqueTask worker_task_;
 };
 
 }  // namespace kiwi::server

@@ -17,21 +17,22 @@
 
 #include "backup/backup.h"
 #include "base/build.h"
+#include "base/fault/poison.h"
 #include "base/log.h"
 #include "base/process.h"
 #include "base/thread.h"
 #include "commands/core/renames.h"
+#include "commands/scripting/lua/interpreter.h"
 #include "config/command_line.h"
 #include "config/config.h"
 #include "datadir/data_label.h"
-#include "fault/poison.h"
-#include "script/interpreter.h"
+#include "monitoring/metrics_service.h"
 #include "server/descriptors.h"
 #include "server/faults.h"
 #include "server/options.h"
 #include "server/server.h"
 #include "server/service.h"
-#include "stats/metrics_service.h"
+#include "server/tables.h"
 #include "storage/fs/filesystem.h"
 
 // Configures jemalloc. A background thread returns free pages to the system after a second, so that the process does
@@ -205,14 +206,14 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   if (const Status s = CheckFolders(config); !s.ok()) return Fail(s);
   if (const Status s = LoadKeys(config, &options); !s.ok()) return Fail(s);
   if (const Status s = ReserveDescriptors(&config, &options); !s.ok()) return Fail(s);
-  if (const Status s = script::ReserveApplyInterpreter(); !s.ok()) return Fail(s);
+  if (const Status s = lua::ReserveApplyInterpreter(); !s.ok()) return Fail(s);
   // Give the metrics endpoint its own TLS setup while the data load. The server's setup checks the certificates against
   // the node's host name, which is known only afterwards.
   const ServerOptions without_cluster;
   if (options.metrics.http.port != 0 && options.metrics.http.behind_gateway) {
     if (const Status s = ConfigureTls(config, without_cluster); !s.ok()) return Fail(s);
   }
-  stats::LoadingEndpoint loading;
+  monitoring::LoadingEndpoint loading;
   if (const Status s = loading.Start(options.metrics, without_cluster.tls); !s.ok()) return Fail(s);
   std::unique_ptr<Faults> faults;
   FaultOptions fault_options = config.Read(FaultRows);
@@ -270,6 +271,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
 }
 
 int Main(std::span<char*> argv) {
+  InstallTables();
   const std::vector<std::string> args(argv.begin(), argv.end());
   OverwriteArguments(argv, config::MaskSecrets(args));
   // Make all new files private. Only a umask also covers the files that the storage engines create.

@@ -11,14 +11,14 @@
 #include <vector>
 
 #include "base/host.h"
+#include "cluster/shards/sharding.h"
 #include "commands/core/renames.h"
+#include "commands/scripting/lua/watch.h"
+#include "monitoring/options.h"
 #include "net/resolver.h"
-#include "script/watch.h"
 #include "server/descriptors.h"
 #include "server/server.h"
 #include "server/service.h"
-#include "sharding/sharding.h"
-#include "stats/options.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::server {
@@ -188,11 +188,11 @@ void BindListeners(Config* config, Components* parts) {
 }
 
 void ApplyDispatchOptions(const request::DispatchOptions& options, Components* parts) {
-  const runtime::ChannelOptions& channel = options.channel;
+  const scheduler::ChannelOptions& channel = options.channel;
   parts->channel.SetScheduling(channel.weighted, channel.weights);
   parts->engine->node().proposer().queue().SetScheduling(channel.weighted, channel.weights);
-  for (size_t level = 0; level < runtime::kPriorityCount; ++level)
-    parts->channel.SetCapacity(static_cast<runtime::Priority>(level), channel.capacity[level]);
+  for (size_t level = 0; level < scheduler::kPriorityCount; ++level)
+    parts->channel.SetCapacity(static_cast<scheduler::Priority>(level), channel.capacity[level]);
   parts->workers.SetReserve(options.reserve_worker);
   parts->dispatcher.SetInlineExecution(options.inline_execution);
   parts->path.admission.RefuseWrites(request::Admission::kReadOnly, options.read_only);
@@ -210,8 +210,8 @@ ServerOptions MakeServerOptions(const Config& config) {
   options.sentinel = config.Read(sentinel::SentinelRows);
   options.channel = config.Read(request::DispatchRows).channel;
   options.autoscaler = CompleteAutoscalerOptions(config.Read(AutoscalerRows));
-  options.metrics = config.Read(stats::MetricsRows);
-  options.tracing = config.Read(stats::TracingRows);
+  options.metrics = config.Read(monitoring::MetricsRows);
+  options.tracing = config.Read(monitoring::TracingRows);
   options.breaker = config.Read(request::BreakerRows);
   options.debug_access = config.Read(connection::ClientRows).debug_access;
 
@@ -252,8 +252,8 @@ Result<ServerOptions> CheckedServerOptions(const Config& config) {
   ServerOptions options = MakeServerOptions(config);
   KIWI_ASSIGN_OR_RETURN(options.acceptor.listener.bind, ListenAddresses(config));
   KIWI_RETURN_IF_ERROR(Service::Check(config));
-  KIWI_RETURN_IF_ERROR(stats::CheckMetrics(options.metrics));
-  KIWI_RETURN_IF_ERROR(metrics::CheckTracing(options.tracing));
+  KIWI_RETURN_IF_ERROR(monitoring::CheckMetrics(options.metrics));
+  KIWI_RETURN_IF_ERROR(monitoring::CheckTracing(options.tracing));
   KIWI_RETURN_IF_ERROR(SetUpCluster(config, &options));
   KIWI_ASSIGN_OR_RETURN(options.users, acl::ReadConfiguredUsers(config));
   Result<std::string> renames =
@@ -323,7 +323,7 @@ Status ConfigureTls(const Config& config, const ServerOptions& options) {
   const bool for_nodes = store.policy.between_nodes || store.policy.nodes_may_differ;
   const bool needed = for_nodes || store.port != 0 ||
                       config.Read(sentinel::SentinelRows).tls_port != 0 ||
-                      config.Read(stats::MetricsRows).http.behind_gateway;
+                      config.Read(monitoring::MetricsRows).http.behind_gateway;
   if (!needed) store.context = {};
   if (for_nodes && options.cluster) store.context.node_host = options.cluster->self.raft_host;
   return options.tls->Configure(store.context, store.policy);
@@ -359,7 +359,7 @@ void BindSettings(Config* config, Server* server) {
     parts->engine->node().checkpoints().SetPolicy(o.checkpoints);
     parts->engine->node().SetReadMode(o.read_mode);
   });
-  config->Follow(replication::FeedRows, [parts](const replication::FeedOptions& o) {
+  config->Follow(replicas::FeedRows, [parts](const replicas::FeedOptions& o) {
     parts->feed.SetBacklog(o.backlog_bytes, o.backlog_ttl_s);
     parts->feed.SetPingPeriod(o.ping_period_s * 1000);
   });
@@ -367,21 +367,16 @@ void BindSettings(Config* config, Server* server) {
     parts->breaker.SetSettings(o, SystemClock().MonotonicNs());
   });
   config->Follow(request::DispatchRows, [parts](const auto& o) { ApplyDispatchOptions(o, parts); });
-  config->Follow(script::WatchRows, script::ScriptWatch::SetThresholdMs);
-  stats::FollowOptions(config, &parts->monitoring, &parts->stats, &parts->stages,
-                       parts->options.cluster_enabled);
+  config->Follow(lua::WatchRows, lua::ScriptWatch::SetThresholdMs);
+  monitoring::FollowOptions(config, &parts->monitoring, &parts->stats, &parts->stages,
+                            parts->options.cluster_enabled);
   parts->cluster_config.Bind(config);
 }
 
-}  // namespace kiwi::server
-
-namespace kiwi::config {
-
-// Lists the options of all features. The order of the calls is the order in which the options are printed.
-void AddFeatureOptions(TableBuilder* table) {
-  table->Add(server::AcceptorRows);
+void AddFeatureOptions(config::TableBuilder* table) {
+  table->Add(AcceptorRows);
   table->Add(tls::StoreRows);
-  table->Add(server::AutoscalerRows);
+  table->Add(AutoscalerRows);
   table->Add(request::DispatchRows);
   table->Add(request::BreakerRows);
   table->Add(membership::MemberRows);
@@ -392,38 +387,37 @@ void AddFeatureOptions(TableBuilder* table) {
   table->Add(request::KeySourceRows);
   table->Add(backup::BackupRows);
   table->Add(memory::DefragmenterRows);
-  table->Add(shard::ShardRows);
-  table->Add(server::ServiceRows);
-  stats::AddOptions(table);
-  table->Add(server::FaultRows);
+  table->Add(shards::ShardRows);
+  table->Add(ServiceRows);
+  monitoring::AddOptions(table);
+  table->Add(FaultRows);
   table->Add(connection::ClientRows);
   table->Add(connection::PriorityRows);
   table->Add(acl::UserRows);
   table->Add(acl::AuditRows);
   table->Add(sentinel::SentinelRows);
   table->Add(memory::ClientEvictorRows);
-  table->Add(replication::FeedRows);
+  table->Add(replicas::FeedRows);
   table->Add(pubsub::TrackingRows);
-  table->Add(script::WatchRows);
+  table->Add(lua::WatchRows);
 }
 
-std::optional<Conflict> FindFeatureConflict(std::span<const Value> values) {
-  const auto read = [values](auto rows_of) { return ReadValues(rows_of, values); };
+std::optional<Conflict> FindFeatureConflict(std::span<const config::Value> values) {
+  const auto read = [values](auto rows_of) { return config::ReadValues(rows_of, values); };
   const membership::MemberOptions member = read(membership::MemberRows);
   for (const std::optional<Conflict>& conflict : {
            raft::FindConflict(read(raft::TimeoutRows)),
            membership::FindConflict(member),
-           server::FindPortConflict(read(server::AcceptorRows).listener, read(tls::StoreRows).port,
-                                    member),
-           server::FindTlsConflict(values),
+           FindPortConflict(read(AcceptorRows).listener, read(tls::StoreRows).port, member),
+           FindTlsConflict(values),
            connection::FindConflict(read(connection::PriorityRows)),
-           server::FindConflict(read(server::ServiceRows)),
+           FindConflict(read(ServiceRows)),
            acl::FindConflict(read(acl::UserRows)),
-           server::FindConflict(read(server::FaultRows)),
+           FindConflict(read(FaultRows)),
        }) {
     if (conflict) return conflict;
   }
   return std::nullopt;
 }
 
-}  // namespace kiwi::config
+}  // namespace kiwi::server

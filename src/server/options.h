@@ -5,23 +5,24 @@
 #include <cstdint>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 
-#include "acl/audit_log.h"
-#include "acl/users.h"
+#include "base/scheduler/priority_channel.h"
 #include "base/status.h"
+#include "clients/connection/client_settings.h"
+#include "clients/sentinel/service.h"
+#include "cluster/membership/roster.h"
+#include "commands/acl/audit_log.h"
+#include "commands/acl/users.h"
 #include "config/config.h"
-#include "connection/client_settings.h"
-#include "membership/roster.h"
-#include "metrics/otlp_exporter.h"
+#include "monitoring/metrics_service.h"
+#include "monitoring/otlp_exporter.h"
+#include "net/tls/store.h"
 #include "request/breaker.h"
 #include "request/engine.h"
-#include "runtime/priority_channel.h"
-#include "sentinel/service.h"
 #include "server/acceptor.h"
 #include "server/pool_autoscaler.h"
-#include "stats/metrics_service.h"
-#include "tls/store.h"
 
 namespace kiwi::server {
 
@@ -44,15 +45,19 @@ struct ServerOptions {
   // The certificates. All copies of the options share them, and they may change at run time.
   std::shared_ptr<tls::Store> tls = std::make_shared<tls::Store>();
   sentinel::SentinelOptions sentinel;
-  runtime::ChannelOptions channel;
+  scheduler::ChannelOptions channel;
   AutoscalerOptions autoscaler;
-  stats::MetricsOptions metrics;
-  metrics::TracingOptions tracing;
+  monitoring::MetricsOptions metrics;
+  monitoring::TracingOptions tracing;
   request::BreakerSettings breaker;
   connection::DebugAccess debug_access = connection::DebugAccess::kNo;
   int64_t descriptors_reserved = 0;      // File descriptors that clients cannot use.
   int64_t step_down_timeout_ms = 2'000;  // Time that a stopping leader waits for a successor.
 };
+
+// The two halves of config::FeatureOptions: the rows of all features, and the rules between them.
+void AddFeatureOptions(config::TableBuilder* table);
+std::optional<config::Conflict> FindFeatureConflict(std::span<const config::Value> values);
 
 // Builds the options that follow from the configured values alone, without reading any file.
 ServerOptions MakeServerOptions(const config::Config& config);

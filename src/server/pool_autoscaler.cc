@@ -33,8 +33,8 @@ void AddPoolSizeStats(const metrics::Value& wanted, const metrics::Value& alive,
                static_cast<double>(alive_ns) / 1e9);
 }
 
-void AddGrowthStats(const runtime::PoolScaler& pool, int64_t now_ms, const metrics::Rows& rows) {
-  const runtime::ResizeTotals& totals = pool.totals();
+void AddGrowthStats(const scheduler::PoolScaler& pool, int64_t now_ms, const metrics::Rows& rows) {
+  const scheduler::ResizeTotals& totals = pool.totals();
   rows.Counter("grown", {"kiwi_runtime_growths_total", "Times that a pool grew."}, totals.grown);
   rows.Counter(
       "shrunk",
@@ -50,7 +50,7 @@ void AddGrowthStats(const runtime::PoolScaler& pool, int64_t now_ms, const metri
              std::max<int64_t>(0, pool.cooldown_until_ms() - now_ms));
 }
 
-void AddResizeStats(const std::deque<runtime::ResizeRecord>& resizes, int64_t now_ms,
+void AddResizeStats(const std::deque<scheduler::ResizeRecord>& resizes, int64_t now_ms,
                     const metrics::Rows& rows) {
   rows.Gauges({"kiwi_runtime_last_resize_commands_per_second",
                "Throughput before and after the last evaluated resize."},
@@ -73,10 +73,11 @@ void AddResizeStats(const std::deque<runtime::ResizeRecord>& resizes, int64_t no
   // The newest resize gets the number 0.
   constexpr size_t kResizesShown = 4;
   for (size_t i = 0; i < std::min(kResizesShown, resizes.size()); ++i) {
-    const runtime::ResizeRecord& resize = resizes[resizes.size() - 1 - i];
-    std::string text = fmt::format(
-        "ms_ago={},from={},to={},cause={},ops_before={}", now_ms - resize.at_ms, resize.from,
-        resize.to, runtime::ResizeCauseName(resize.cause), std::llround(resize.throughput_before));
+    const scheduler::ResizeRecord& resize = resizes[resizes.size() - 1 - i];
+    std::string text =
+        fmt::format("ms_ago={},from={},to={},cause={},ops_before={}", now_ms - resize.at_ms,
+                    resize.from, resize.to, scheduler::ResizeCauseName(resize.cause),
+                    std::llround(resize.throughput_before));
     if (resize.throughput_after >= 0)
       text += ",ops_after=" + std::to_string(std::llround(resize.throughput_after));
     if (resize.reaction_ms > 0) text += ",reaction_ms=" + std::to_string(resize.reaction_ms);
@@ -84,11 +85,11 @@ void AddResizeStats(const std::deque<runtime::ResizeRecord>& resizes, int64_t no
   }
 }
 
-void AddChannelStats(const runtime::PriorityChannel& channel, const metrics::Rows& rows) {
-  const runtime::ChannelStats totals = channel.stats();
-  for (size_t i = 0; i < runtime::kPriorityCount; ++i) {
-    const auto priority = static_cast<runtime::Priority>(i);
-    const std::string name(runtime::PriorityName(priority));
+void AddChannelStats(const scheduler::PriorityChannel& channel, const metrics::Rows& rows) {
+  const scheduler::ChannelStats totals = channel.stats();
+  for (size_t i = 0; i < scheduler::kPriorityCount; ++i) {
+    const auto priority = static_cast<scheduler::Priority>(i);
+    const std::string name(scheduler::PriorityName(priority));
     const metrics::Rows level = rows.With("priority", name);
     level.Gauge("queue_" + name, {"kiwi_queue_batches", "Batches waiting in the channel."},
                 channel.depth(priority));
@@ -127,9 +128,9 @@ void PoolAutoscaler::AddStats(metrics::Report& out) const {
   const metrics::Rows rows(out, metrics::kInfoRuntime | metrics::kPageRuntime);
   if (!rows) return;
   const net::LoopPoolStats loops = sources_.loops->stats();
-  const runtime::WorkerPoolStats workers = sources_.workers->stats();
+  const scheduler::WorkerPoolStats workers = sources_.workers->stats();
   MutexLock lock(mu_);
-  const runtime::ScalerOptions& bounds = options_.scaler;
+  const scheduler::ScalerOptions& bounds = options_.scaler;
   constexpr metrics::Metric kPressure = {
       "kiwi_runtime_pressure_seconds",
       "Load measure that resizes a pool: event-loop delay (network) or response time (storage).",
@@ -175,7 +176,7 @@ void PoolAutoscaler::AddStats(metrics::Report& out) const {
 
 void PoolAutoscaler::Run() {
   while (thread_.Sleep(std::chrono::milliseconds(options().scaler.interval_ms))) {
-    runtime::ScalerDecision decision;
+    scheduler::ScalerDecision decision;
     {
       MutexLock lock(mu_);
       seen_ = Observe();
@@ -185,8 +186,8 @@ void PoolAutoscaler::Run() {
   }
 }
 
-runtime::Observation PoolAutoscaler::Observe() {
-  runtime::Observation o;
+scheduler::Observation PoolAutoscaler::Observe() {
+  scheduler::Observation o;
   o.now_ms = sources_.clock->MonotonicNs() / 1'000'000;
   o.network_threads = sources_.loops->size();
   o.network_queued = sources_.backpressure->waiting_requests.load(std::memory_order_relaxed);
@@ -217,16 +218,16 @@ runtime::Observation PoolAutoscaler::Observe() {
   return o;
 }
 
-runtime::ScalerDecision PoolAutoscaler::Decide() {
+scheduler::ScalerDecision PoolAutoscaler::Decide() {
   if (options_.enabled) return scaler_.Evaluate(seen_);
-  const auto bounded = [](int threads, const runtime::PoolScalerOptions& pool) {
+  const auto bounded = [](int threads, const scheduler::PoolScalerOptions& pool) {
     return std::clamp(threads, pool.min, pool.max);
   };
   return {.network_threads = bounded(seen_.network_threads, options_.scaler.network),
           .storage_threads = bounded(seen_.storage_threads, options_.scaler.storage)};
 }
 
-void PoolAutoscaler::Resize(const runtime::ScalerDecision& decision) {
+void PoolAutoscaler::Resize(const scheduler::ScalerDecision& decision) {
   if (decision.storage_threads != sources_.workers->size()) {
     KIWI_LOG(kDebug, "changing the number of storage threads from={} to={}",
              sources_.workers->size(), decision.storage_threads);
@@ -334,8 +335,8 @@ config::Rows AutoscalerRows(AutoscalerOptions& o) {
 }
 
 AutoscalerOptions CompleteAutoscalerOptions(AutoscalerOptions options) {
-  runtime::PoolScalerOptions& network = options.scaler.network;
-  runtime::PoolScalerOptions& storage = options.scaler.storage;
+  scheduler::PoolScalerOptions& network = options.scaler.network;
+  scheduler::PoolScalerOptions& storage = options.scaler.storage;
   // More loops than cores gain nothing, but a minimum that asks for them is obeyed.
   network.max = std::max(network.min, std::min(network.max, net::AvailableCores()));
   network.cooldown_max_ms = std::max(network.cooldown_ms, network.cooldown_max_ms);

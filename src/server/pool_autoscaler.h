@@ -1,28 +1,28 @@
 // Resizes the pools of net loops and workers. Every few milliseconds it samples queues and delays, and asks the scaler
-// (runtime/scaler.h). It has its own thread, because resizing may wait for other threads.
+// (base/scheduler/scaler.h). It has its own thread, because resizing may wait for other threads.
 #pragma once
 
 #include <array>
 #include <cstdint>
 
 #include "base/clock.h"
+#include "base/metrics/report.h"
 #include "base/mutex.h"
+#include "base/scheduler/priority_channel.h"
+#include "base/scheduler/scaler.h"
+#include "base/scheduler/worker_pool.h"
 #include "base/thread.h"
 #include "config/option.h"
-#include "metrics/report.h"
 #include "net/loop_pool.h"
 #include "raft/node/node.h"
 #include "request/dispatcher.h"
 #include "request/stats.h"
-#include "runtime/priority_channel.h"
-#include "runtime/scaler.h"
-#include "runtime/worker_pool.h"
 
 namespace kiwi::server {
 
 struct AutoscalerOptions {
   bool enabled = true;  // If false, the pools are resized only to stay within their bounds.
-  runtime::ScalerOptions scaler;
+  scheduler::ScalerOptions scaler;
 };
 
 config::Rows AutoscalerRows(AutoscalerOptions& o);
@@ -35,8 +35,8 @@ class PoolAutoscaler {
   // The objects must outlive the autoscaler. The constructor does not use them.
   struct Sources {
     net::LoopPool* loops = nullptr;
-    runtime::WorkerPool* workers = nullptr;
-    const runtime::PriorityChannel* channel = nullptr;
+    scheduler::WorkerPool* workers = nullptr;
+    const scheduler::PriorityChannel* channel = nullptr;
     const request::Stats* stats = nullptr;
     const request::Backpressure* backpressure = nullptr;
     const request::Dispatcher* dispatcher = nullptr;
@@ -57,17 +57,17 @@ class PoolAutoscaler {
 
  private:
   void Run();
-  runtime::Observation Observe() KIWI_REQUIRES(mu_);
-  runtime::ScalerDecision Decide() KIWI_REQUIRES(mu_);
-  void Resize(const runtime::ScalerDecision& decision);
+  scheduler::Observation Observe() KIWI_REQUIRES(mu_);
+  scheduler::ScalerDecision Decide() KIWI_REQUIRES(mu_);
+  void Resize(const scheduler::ScalerDecision& decision);
 
   const Sources sources_;
 
   mutable Mutex mu_;
   AutoscalerOptions options_ KIWI_GUARDED_BY(mu_);
-  runtime::Scaler scaler_ KIWI_GUARDED_BY(mu_);
-  runtime::Observation seen_ KIWI_GUARDED_BY(mu_);
-  runtime::ScalerDecision decided_ KIWI_GUARDED_BY(mu_);
+  scheduler::Scaler scaler_ KIWI_GUARDED_BY(mu_);
+  scheduler::Observation seen_ KIWI_GUARDED_BY(mu_);
+  scheduler::ScalerDecision decided_ KIWI_GUARDED_BY(mu_);
   int64_t responded_us_ KIWI_GUARDED_BY(mu_) = 0;  // The last response time.
   uint64_t tasks_run_ KIWI_GUARDED_BY(mu_) = 0;    // The workers' total at the last sample.
   // The last time at which a task finished or the queue was empty.

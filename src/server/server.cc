@@ -6,9 +6,9 @@
 #include <utility>
 
 #include "base/log.h"
+#include "cluster/shards/node/bus.h"
+#include "cluster/shards/sharding.h"
 #include "net/listener.h"
-#include "sharding/node/bus.h"
-#include "sharding/sharding.h"
 
 namespace kiwi::server {
 namespace {
@@ -50,10 +50,10 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
                config::Config* config, Clock* clock, const ProcessHooks& hooks)
     : parts_(options, std::move(engine), config, clock, hooks) {
   if (options.cluster_enabled && parts_.cluster) {
-    sharding_ = std::make_unique<shard::Sharding>(parts_.local_node(), &parts_.view);
+    sharding_ = std::make_unique<shards::Sharding>(parts_.local_node(), &parts_.view);
   } else if (parts_.cluster) {
-    no_sharding_ = std::make_unique<shard::RefusingBus>(
-        &parts_.cluster->transport().calls(), [this](const shard::Group& caller) {
+    no_sharding_ = std::make_unique<shards::RefusingBus>(
+        &parts_.cluster->transport().calls(), [this](const shards::Group& caller) {
           if (caller.cluster_id == parts_.engine->node().membership().cluster_id)
             parts_.membership.cluster_watch.RefuseAsShard();
         });
@@ -117,7 +117,7 @@ Status Server::StartComponents() {
         return AcceptsClients(parts_, since_ns);
       }));
   net::CloseInheritedListeners();
-  const runtime::ScalerOptions pools = parts_.autoscaler.options().scaler;
+  const scheduler::ScalerOptions pools = parts_.autoscaler.options().scaler;
   parts_.workers.Resize(pools.storage.min);
   if (parts_.workers.alive() == 0) {
     return {StatusCode::kUnavailable, "cannot start any worker thread (see ulimit -u)"};

@@ -9,7 +9,7 @@
 #include "config/config.h"
 #include "server/components.h"
 
-namespace kiwi::shard {
+namespace kiwi::shards {
 class RefusingBus;
 }
 
@@ -45,8 +45,8 @@ class Server {
 
   Components parts_;
 
-  std::unique_ptr<shard::Sharding> sharding_;  // Null on a node that cannot be part of a shard.
-  std::unique_ptr<shard::RefusingBus> no_sharding_;
+  std::unique_ptr<shards::Sharding> sharding_;  // Null on a node that cannot be part of a shard.
+  std::unique_ptr<shards::RefusingBus> no_sharding_;
 
   std::atomic<int64_t> shutdown_timeout_ms_{0};
   bool stopped_ = false;

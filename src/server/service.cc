@@ -18,7 +18,7 @@
 
 #include "base/log.h"
 #include "config/file.h"
-#include "memory/usage.h"
+#include "request/memory/usage.h"
 
 namespace kiwi::server {
 namespace {

@@ -11,12 +11,12 @@
 #include <vector>
 
 #include "base/build.h"
+#include "base/metrics/report.h"
+#include "cluster/shards/sharding.h"
 #include "config/config.h"
 #include "config/table.h"
-#include "metrics/report.h"
 #include "server/components.h"
 #include "server/service.h"
-#include "sharding/sharding.h"
 
 namespace kiwi::server {
 namespace {
@@ -209,7 +209,7 @@ void Components::AddStats(metrics::Report& out) {
   users.log().AddStats(out);
   audit.AddStats(out);
   backups.AddStats(out);
-  shard::AddShardStats(view.sharding, out);
+  shards::AddShardStats(view.sharding, out);
   span_exporter.AddStats(out);
   monitoring.metrics.AddStats(out);
 }

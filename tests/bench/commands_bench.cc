@@ -8,7 +8,7 @@
 
 #include "commands/core/command.h"
 #include "keyspace/keyspace.h"
-#include "protocol/reply_writer.h"
+#include "net/resp/reply_writer.h"
 
 namespace kiwi::commands {
 namespace {
@@ -43,7 +43,7 @@ void Run(benchmark::State& state, std::vector<std::string_view> args) {
   std::vector<std::string> keys;
   for (int i = 0; i < 1024; ++i) keys.push_back("key:" + std::to_string(100'000'000'000 + i));
   std::string out;
-  protocol::ReplyWriter reply(&out, 2);
+  resp::ReplyWriter reply(&out, 2);
   uint64_t index = 0;
   for (auto _ : state) {
     args[1] = keys[index++ % keys.size()];

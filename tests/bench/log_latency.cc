@@ -14,7 +14,7 @@
 
 #include "base/check.h"
 #include "base/log.h"
-#include "raft/storage/open_log.h"
+#include "raft/log/open_log.h"
 
 namespace kiwi::raft {
 namespace {

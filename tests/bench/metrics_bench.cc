@@ -9,8 +9,8 @@
 #include <span>
 
 #include "base/clock.h"
-#include "metrics/histogram.h"
-#include "metrics/thread_blocks.h"
+#include "base/metrics/histogram.h"
+#include "base/metrics/thread_blocks.h"
 #include "request/stats.h"
 
 namespace kiwi::server {
@@ -80,7 +80,7 @@ void BM_SampledBatch(benchmark::State& state) {
     times.dequeued = Ticks::Now();
     times.log = {.proposed = Ticks::Now(), .synced = Ticks::Now(), .committed = Ticks::Now()};
     times.completed = Ticks::Now();
-    stats.Local().Record(runtime::Priority::kNormal, request::MeasureStages(times, Ticks::Now()),
+    stats.Local().Record(scheduler::Priority::kNormal, request::MeasureStages(times, Ticks::Now()),
                          std::span(commands).first(different));
   }
 }

@@ -1,13 +1,13 @@
 // The channel as it would be without priorities: one plain queue for each affinity, with the same
 // bound, the same wake-ups and the same promises, but no levels. Linked into kiwi-server-plain-queue
-// instead of src/runtime/priority_channel.cc, so that what is measured is the server as it is, and the
+// instead of src/base/scheduler/priority_channel.cc, so that what is measured is the server as it is, and the
 // server has no switch for it. A level's depth is everybody's.
 #include <utility>
 
-#include "runtime/channel_impl.h"
-#include "runtime/priority_channel.h"
+#include "base/scheduler/channel_impl.h"
+#include "base/scheduler/priority_channel.h"
 
-namespace kiwi::runtime {
+namespace kiwi::scheduler {
 namespace {
 
 constexpr auto kOnlyLevel = static_cast<size_t>(Priority::kNormal);
@@ -113,4 +113,4 @@ ChannelStats PriorityChannel::stats() const {
   return s;
 }
 
-}  // namespace kiwi::runtime
+}  // namespace kiwi::scheduler

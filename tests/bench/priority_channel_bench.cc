@@ -7,9 +7,9 @@
 #include <atomic>
 #include <thread>
 
-#include "runtime/priority_channel.h"
+#include "base/scheduler/priority_channel.h"
 
-namespace kiwi::runtime {
+namespace kiwi::scheduler {
 namespace {
 
 class Nothing final : public Task {
@@ -106,4 +106,4 @@ BENCHMARK(BM_PlainQueueHandOver)->UseRealTime();
 BENCHMARK(BM_ChannelHandOver)->UseRealTime();
 
 }  // namespace
-}  // namespace kiwi::runtime
+}  // namespace kiwi::scheduler

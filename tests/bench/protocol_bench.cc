@@ -5,10 +5,10 @@
 #include <string_view>
 #include <vector>
 
-#include "protocol/reply_writer.h"
-#include "protocol/request_parser.h"
+#include "net/resp/reply_writer.h"
+#include "net/resp/request_parser.h"
 
-namespace kiwi::protocol {
+namespace kiwi::resp {
 namespace {
 
 std::string Pipeline(int depth, size_t value_bytes) {
@@ -104,4 +104,4 @@ void BM_WriteDouble(benchmark::State& state) {
 BENCHMARK(BM_WriteDouble);
 
 }  // namespace
-}  // namespace kiwi::protocol
+}  // namespace kiwi::resp

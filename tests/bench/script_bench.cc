@@ -5,10 +5,10 @@
 #include <string>
 #include <string_view>
 
-#include "protocol/reply_writer.h"
-#include "script/interpreter.h"
+#include "commands/scripting/lua/interpreter.h"
+#include "net/resp/reply_writer.h"
 
-namespace kiwi::script {
+namespace kiwi::lua {
 namespace {
 
 class OneHost final : public Host {
@@ -26,7 +26,7 @@ void Run(benchmark::State& state, std::string_view text, bool library = false) {
   Interpreter interpreter;
   OneHost host;
   std::string out;
-  protocol::ReplyWriter reply(&out, 2);
+  resp::ReplyWriter reply(&out, 2);
   const std::string_view keys[] = {"limit:000000001234"};
   const std::string_view args[] = {"100000"};
   for (auto _ : state) {
@@ -61,4 +61,4 @@ void BM_Json(benchmark::State& state) { Run(state, "return cjson.encode({1, ARGV
 BENCHMARK(BM_Json);
 
 }  // namespace
-}  // namespace kiwi::script
+}  // namespace kiwi::lua

@@ -10,8 +10,8 @@
 #include <string>
 #include <vector>
 
-#include "raft/storage/log_record.h"
-#include "raft/storage/log_storage.h"
+#include "raft/log/log_record.h"
+#include "raft/log/log_storage.h"
 #include "storage/kv/backend.h"
 #include "storage/kv/factory.h"
 #include "testing/temp_dir.h"

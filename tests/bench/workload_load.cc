@@ -28,8 +28,8 @@
 #include <utility>
 
 #include "load_client.h"
+#include "net/tls/session.h"
 #include "reply_scanner.h"
-#include "tls/session.h"
 
 namespace kiwi::bench {
 namespace {

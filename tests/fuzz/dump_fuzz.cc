@@ -4,9 +4,9 @@
 #include <string_view>
 #include <vector>
 
-#include "rdb/format/encoding.h"
-#include "rdb/values/decoder.h"
-#include "rdb/values/packed.h"
+#include "keyspace/rdb/format/encoding.h"
+#include "keyspace/rdb/values/decoder.h"
+#include "keyspace/rdb/values/packed.h"
 
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
   const std::string_view payload(reinterpret_cast<const char*>(data), size);

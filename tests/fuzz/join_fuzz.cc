@@ -1,5 +1,5 @@
 // Any bytes are refused, or are a request about identity, a node's view, a ticket or the body of a small file. Values that
-// decode survive a round trip, and the rules of src/identity accept them without a crash.
+// decode survive a round trip, and the rules of src/raft/identity accept them without a crash.
 #include <cstdint>
 #include <cstdlib>
 #include <optional>
@@ -11,9 +11,9 @@
 #include "base/random.h"
 #include "datadir/identity.h"
 #include "datadir/log_summary.h"
-#include "identity/admission.h"
-#include "identity/protocol.h"
-#include "identity/recovery.h"
+#include "raft/identity/admission.h"
+#include "raft/identity/protocol.h"
+#include "raft/identity/recovery.h"
 
 namespace kiwi::identity {
 namespace {

@@ -6,7 +6,7 @@
 #include <string_view>
 
 #include "raft/core/types.h"
-#include "raft/storage/log_record.h"
+#include "raft/log/log_record.h"
 
 namespace {
 

@@ -5,7 +5,7 @@
 #include <string_view>
 
 #include "base/check.h"
-#include "rdb/format/file_reader.h"
+#include "keyspace/rdb/format/file_reader.h"
 
 namespace {
 

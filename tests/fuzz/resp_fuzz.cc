@@ -6,13 +6,13 @@
 #include <string_view>
 #include <vector>
 
-#include "protocol/request_parser.h"
+#include "net/resp/request_parser.h"
 
 namespace {
 
-using kiwi::protocol::ParserLimits;
-using kiwi::protocol::ParseStatus;
-using kiwi::protocol::RequestParser;
+using kiwi::resp::ParserLimits;
+using kiwi::resp::ParseStatus;
+using kiwi::resp::RequestParser;
 
 struct Outcome {
   std::vector<std::string> args;  // of all requests; each request ends with an empty marker

@@ -14,13 +14,13 @@
 
 #include "base/check.h"
 #include "base/random.h"
-#include "script/interpreter.h"
-#include "script/runtime.h"
+#include "commands/scripting/lua/interpreter.h"
+#include "commands/scripting/lua/runtime.h"
 
 // Only libFuzzer defines this function.
 extern "C" [[gnu::weak]] size_t LLVMFuzzerMutate(uint8_t* data, size_t size, size_t size_max);
 
-namespace kiwi::script {
+namespace kiwi::lua {
 namespace {
 
 constexpr std::string_view kPrologue = "local a, b, c, d = 'abc', 2, {1, 'x', {}}, {} ";
@@ -32,7 +32,7 @@ class FuzzHost final : public Host {
  public:
   // "abandon" ends the script, as its first write does in a server. Other commands return their arguments.
   bool Call(Args args, int resp_version, std::string* bytes, int64_t*) noexcept override {
-    protocol::ReplyWriter reply(bytes, resp_version);
+    resp::ReplyWriter reply(bytes, resp_version);
     if (args.size() == 1) {
       reply.Error("ERR wrong number of arguments");
     } else {
@@ -64,7 +64,7 @@ Outcome Execute(Interpreter& interpreter, std::string_view statements) {
   const std::string_view args[] = {"key", "10"};
   FuzzHost host;
   Outcome outcome;
-  protocol::ReplyWriter reply(&outcome.reply, 3);
+  resp::ReplyWriter reply(&outcome.reply, 3);
   const int64_t start_ns = ProcessorNs();
   outcome.result =
       interpreter.Call({.id = ++last_id, .text = text, .hash_seed = 1},
@@ -218,10 +218,10 @@ std::string Mutate(std::string_view statements, Random& random) {
 }
 
 }  // namespace
-}  // namespace kiwi::script
+}  // namespace kiwi::lua
 
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
-  kiwi::script::Check({reinterpret_cast<const char*>(data), size});
+  kiwi::lua::Check({reinterpret_cast<const char*>(data), size});
   return 0;
 }
 
@@ -231,5 +231,5 @@ extern "C" size_t LLVMFuzzerCustomMutator(uint8_t* data, size_t size, size_t siz
   if (LLVMFuzzerMutate != nullptr && random.OneIn(20))
     return LLVMFuzzerMutate(data, size, size_max);
   char* const text = reinterpret_cast<char*>(data);
-  return kiwi::script::Mutate({text, size}, random).copy(text, size_max);
+  return kiwi::lua::Mutate({text, size}, random).copy(text, size_max);
 }

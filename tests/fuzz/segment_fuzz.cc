@@ -8,8 +8,8 @@
 #include <string_view>
 #include <vector>
 
-#include "raft/storage/segment_format.h"
-#include "raft/storage/segment_recovery.h"
+#include "raft/log/segment_format.h"
+#include "raft/log/segment_recovery.h"
 #include "storage/fs/sectors.h"
 #include "testing/memory_blocks.h"
 

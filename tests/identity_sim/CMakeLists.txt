@@ -2,8 +2,8 @@
 add_executable(kiwi-identity-sim main.cc)
 kiwi_add_sources(kiwi-identity-sim ${CMAKE_CURRENT_SOURCE_DIR})
 target_include_directories(kiwi-identity-sim PRIVATE ${PROJECT_SOURCE_DIR}/tests)
-target_link_libraries(kiwi-identity-sim PRIVATE kiwi_identity kiwi_shard_core)
-target_precompile_headers(kiwi-identity-sim REUSE_FROM kiwi_base)
+target_link_libraries(kiwi-identity-sim PRIVATE kiwi_cluster)
+target_precompile_headers(kiwi-identity-sim REUSE_FROM kiwi_base_hot)
 
 foreach(layout files chart shards)
   add_test(NAME identity_sim_${layout} COMMAND kiwi-identity-sim --all ${layout} 3)

@@ -47,24 +47,24 @@ Writes Promised(State& state, const RecoveryRequest& request, const RecoveryPlan
   return promised;
 }
 
-void NoteForgetful(State& state, shard::ShardId id) {
+void NoteForgetful(State& state, shards::ShardId id) {
   if (state.layout->shard_size == 0) return;
   state.forgetful.set(id);
   state.beyond_limits |= state.forgetful.count() > 1;
 }
 
-shard::SlotSet HeldBy(const Log& log) {
-  return log.shard ? log.shard->owned | log.shard->Arriving() : shard::SlotSet::All();
+shards::SlotSet HeldBy(const Log& log) {
+  return log.shard ? log.shard->owned | log.shard->Arriving() : shards::SlotSet::All();
 }
 
 // Returns the slots that are or may become those of the shard which begins with this log.
-shard::SlotSet AtStake(const State& state, const Log& log) {
-  if (!log.shard) return shard::SlotSet::All();
-  shard::SlotMap newest;
+shards::SlotSet AtStake(const State& state, const Log& log) {
+  if (!log.shard) return shards::SlotSet::All();
+  shards::SlotMap newest;
   for (const Machine& m : state.machines) {
     if (m.drive.log.shard) newest.Merge(m.drive.log.shard->directory.slots);
   }
-  shard::SlotSet slots = HeldBy(log) | newest.SlotsOf(log.shard->id);
+  shards::SlotSet slots = HeldBy(log) | newest.SlotsOf(log.shard->id);
   for (int slot = 0; slot < kSlots; ++slot) {
     if (state.served[slot].shard == log.shard->id) slots = slots | RangeOf(slot);
   }
@@ -84,7 +84,7 @@ void CheckShard(State& state, const Log& log, int slot) {
 
 }  // namespace
 
-Writes WritesIn(const State& state, const shard::SlotSet& slots) {
+Writes WritesIn(const State& state, const shards::SlotSet& slots) {
   Writes writes;
   for (int slot = 0; slot < kSlots; ++slot) {
     if (slots.Contains(slot * (kSlotCount / kSlots))) writes |= state.writes_in[slot];

@@ -1,8 +1,8 @@
 // Checks of acknowledged and lost writes. README.md states the invariants and their limits.
 #pragma once
 
-#include "identity/recovery.h"
 #include "identity_sim/state.h"
+#include "raft/identity/recovery.h"
 
 namespace kiwi::identity::sim {
 
@@ -24,6 +24,6 @@ void NoteConfirmed(State& state, int witness, int leader);
 // Checks that the leader may serve the slot. Returns false if its writes are outside the limits.
 bool CheckService(State& state, int leader, int slot);
 
-Writes WritesIn(const State& state, const shard::SlotSet& slots);
+Writes WritesIn(const State& state, const shards::SlotSet& slots);
 
 }  // namespace kiwi::identity::sim

@@ -3,18 +3,18 @@
 #include <algorithm>
 #include <set>
 
-#include "identity/admission.h"
-#include "identity/recovery.h"
 #include "identity_sim/ledger.h"
 #include "identity_sim/mutant.h"
 #include "identity_sim/servers.h"
 #include "identity_sim/shards.h"
+#include "raft/identity/admission.h"
+#include "raft/identity/recovery.h"
 
 namespace kiwi::identity::sim {
 namespace {
 
 // Returns the shard for which the machine was set up, or whose disk a spare has.
-shard::ShardId ShardOf(const State& state, int machine) {
+shards::ShardId ShardOf(const State& state, int machine) {
   const int size = state.layout->shard_size;
   if (size != 0 && machine < size * static_cast<int>(kShards)) return 1 + machine / size;
   return state.machines[machine].drive.group().shard;
@@ -45,7 +45,7 @@ class Operator final : public Nodes {
   Status Prepare(const RecoveryRequest& request, const RecoveryPlan& confirmed, RecoveryPlan& plan);
   // Fills answering_ and stored_, and returns what they know of the machine's shard.
   raft::Membership SurveyShards(int machine);
-  Result<shard::GenerationStart> PlanStart(const raft::Membership& group);
+  Result<shards::GenerationStart> PlanStart(const raft::Membership& group);
   void FollowAdvice(int machine);
 
   State& state_;
@@ -56,8 +56,8 @@ class Operator final : public Nodes {
   bool stopped_ = false;
   // The findings of the latest recovery.
   std::vector<Surveyed> surveyed_;
-  std::vector<shard::ShardState> answering_;
-  std::vector<shard::ShardState> stored_;
+  std::vector<shards::ShardState> answering_;
+  std::vector<shards::ShardState> stored_;
   uint64_t users_ = 0;
 };
 
@@ -226,22 +226,22 @@ raft::Membership Operator::SurveyShards(int machine) {
   }
   // The first founding has named the cluster.
   group.cluster_id = state_.generations.front().cluster_id;
-  shard::Directory directory = shard::NewestDirectory(answering_);
-  directory.Merge(shard::NewestDirectory(stored_));
-  const shard::ShardInfo* const entry = directory.Find(group.shard);
+  shards::Directory directory = shards::NewestDirectory(answering_);
+  directory.Merge(shards::NewestDirectory(stored_));
+  const shards::ShardInfo* const entry = directory.Find(group.shard);
   if (entry == nullptr) return group;
   group.generation = entry->generation;
-  for (const shard::NodeInfo& node : entry->nodes)
+  for (const shards::NodeInfo& node : entry->nodes)
     group.Put({.id = node.id, .raft_host = node.address.host, .raft_port = node.address.port});
   return group;
 }
 
 // An operator who follows advice names other shards as lost if nothing else helps.
-Result<shard::GenerationStart> Operator::PlanStart(const raft::Membership& group) {
-  Result<shard::GenerationStart> start = shard::PlanGeneration(group, answering_, stored_, {});
+Result<shards::GenerationStart> Operator::PlanStart(const raft::Membership& group) {
+  Result<shards::GenerationStart> start = shards::PlanGeneration(group, answering_, stored_, {});
   if (!start.ok() && action_.verb == Verb::kAdvice) {
-    start = shard::PlanGeneration(group, answering_, stored_,
-                                  std::array<shard::ShardId, kShards>{1, 2, 3});
+    start = shards::PlanGeneration(group, answering_, stored_,
+                                   std::array<shards::ShardId, kShards>{1, 2, 3});
     state_.beyond_limits |= start.ok();
   }
   if (start.ok() && !Planted(Mutant::kOldUsersRestored)) start->users.version = users_;
@@ -298,7 +298,7 @@ Status Operator::RecoverFrom(int machine, Source source, raft::NodeId donor) {
   }
   std::vector<std::vector<std::string>> commands;
   if (sharded) {
-    KIWI_ASSIGN_OR_RETURN(const shard::GenerationStart start, PlanStart(plan.record.membership));
+    KIWI_ASSIGN_OR_RETURN(const shards::GenerationStart start, PlanStart(plan.record.membership));
     commands = CommandsFor(start);
   }
   const auto prepare = [&](RecoveryPlan& last) {
@@ -428,15 +428,15 @@ bool KnowsAllShards(const State& state) {
 
 void CheckSlots(State& state) {
   if (state.layout->shard_size == 0) return;
-  shard::SlotSet served;
+  shards::SlotSet served;
   for (int m = 0; m < state.size(); ++m) {
     if (state.machines[m].leader != m) continue;
-    const shard::ShardState& own = *state.machines[m].drive.log.shard;
+    const shards::ShardState& own = *state.machines[m].drive.log.shard;
     state.Require(!served.Overlaps(own.owned) || state.beyond_limits,
                   "3: a slot ends with two owners");
     served = served | (own.owned - own.Frozen());
   }
-  state.Require(served == shard::SlotSet::All() || state.beyond_limits,
+  state.Require(served == shards::SlotSet::All() || state.beyond_limits,
                 "7: a slot ends without service");
 }
 

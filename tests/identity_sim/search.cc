@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <unordered_set>
 
-#include "identity/recovery.h"
 #include "identity_sim/operator.h"
+#include "raft/identity/recovery.h"
 
 namespace kiwi::identity::sim {
 namespace {

@@ -2,10 +2,10 @@
 
 #include <algorithm>
 
-#include "identity/admission.h"
 #include "identity_sim/ledger.h"
 #include "identity_sim/mutant.h"
 #include "identity_sim/shards.h"
+#include "raft/identity/admission.h"
 
 namespace kiwi::identity::sim {
 namespace {
@@ -292,10 +292,10 @@ void Servers::Write(int leader, int slot) {
 void Servers::Serve() {
   for (int l = 0; l < state_.size(); ++l) {
     if (state_.machines[l].leader != l) continue;
-    const std::shared_ptr<const shard::ShardState> own = drive(l).log.shard;
+    const std::shared_ptr<const shards::ShardState> own = drive(l).log.shard;
     if (!own) Write(l, 0);
     if (!own || state_.machines[l].checked.state != identity::State::kServing) continue;
-    const shard::SlotSet frozen = own->migrating() ? own->Frozen() : shard::SlotSet();
+    const shards::SlotSet frozen = own->migrating() ? own->Frozen() : shards::SlotSet();
     for (int slot = 0; slot < kSlots; ++slot) {
       const auto first = static_cast<uint16_t>(slot * (kSlotCount / kSlots));
       if (own->owned.Contains(first) && !frozen.Contains(first)) Write(l, slot);

@@ -1,4 +1,4 @@
-// The servers' automatic behaviour: they carry out the rules of src/identity, over an abstract
+// The servers' automatic behaviour: they carry out the rules of src/raft/identity, over an abstract
 // model of Raft.
 //
 // A group commits at once on all connected members, if a majority of its voters is among them. A
@@ -11,9 +11,9 @@
 #include <vector>
 
 #include "base/function_ref.h"
-#include "identity/protocol.h"
-#include "identity/view.h"
 #include "identity_sim/state.h"
+#include "raft/identity/protocol.h"
+#include "raft/identity/view.h"
 
 namespace kiwi::identity::sim {
 

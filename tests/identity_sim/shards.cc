@@ -2,18 +2,18 @@
 
 #include <algorithm>
 
-#include "identity/admission.h"
 #include "identity_sim/action.h"
 #include "identity_sim/ledger.h"
 #include "identity_sim/mutant.h"
+#include "raft/identity/admission.h"
 
 namespace kiwi::identity::sim {
 namespace {
 
-using shard::kFirstShard;
-using shard::ShardId;
-using shard::ShardState;
-using shard::StepKind;
+using shards::kFirstShard;
+using shards::ShardId;
+using shards::ShardState;
+using shards::StepKind;
 using Verdict = identity::State;
 
 // Summarises the state that a round can change.
@@ -26,14 +26,14 @@ uint64_t Progress(const State& state) {
 
 }  // namespace
 
-std::vector<std::vector<std::string>> CommandsFor(const shard::GenerationStart& start) {
+std::vector<std::vector<std::string>> CommandsFor(const shards::GenerationStart& start) {
   return {{Encode(start), std::to_string(start.users.version)}};
 }
 
 void ApplyCommands(const Ticket& record, Log* log) {
   for (const std::vector<std::string>& command : record.commands) {
     auto next = std::make_shared<ShardState>(log->shard ? *log->shard : ShardState());
-    shard::BeginGeneration(*next, *Decode<shard::GenerationStart>(command[0]));
+    shards::BeginGeneration(*next, *Decode<shards::GenerationStart>(command[0]));
     log->shard = std::move(next);
     log->users = std::max<uint64_t>(log->users, std::stoull(command[1]));
   }
@@ -42,19 +42,19 @@ void ApplyCommands(const Ticket& record, Log* log) {
 void Shards::Found() {
   const int first = state_.machines[0].leader;
   const int size = state_.layout->shard_size;
-  (void)Apply(first, shard::CreateDirectory{shard::DescribeShard(*log(first).membership)});
+  (void)Apply(first, shards::CreateDirectory{shards::DescribeShard(*log(first).membership)});
   for (ShardId id = 2; id <= kShards; ++id) {
     std::vector<Surveyed> nodes;
     for (int m = static_cast<int>(id - 1) * size; std::ssize(nodes) < size; ++m)
       nodes.push_back({AddressOfMachine(m), servers_.View(m)});
     Ticket record = *PlanFounding(nodes, log(first).membership->cluster_id, id, servers_);
-    (void)Apply(first, shard::ReserveShardId{id});
-    shard::GenerationStart start{.id = id, .directory = log(first).shard->directory};
-    start.directory.Put(shard::DescribeShard(record.membership));
+    (void)Apply(first, shards::ReserveShardId{id});
+    shards::GenerationStart start{.id = id, .directory = log(first).shard->directory};
+    start.directory.Put(shards::DescribeShard(record.membership));
     record.commands = CommandsFor(start);
     for (const Surveyed& node : nodes)
       (void)servers_.Handle(MachineAt(node.address), Adopt{record});
-    (void)Apply(first, shard::ListShard{shard::DescribeShard(record.membership)});
+    (void)Apply(first, shards::ListShard{shards::DescribeShard(record.membership)});
     servers_.Run(kUntilRest);
     Move(static_cast<int>(id), id);
     servers_.Run(kUntilRest);
@@ -71,14 +71,14 @@ bool Shards::Serves(int machine) const {
 int Shards::Route(int machine, ShardId id) {
   const auto bars = [this](int knower, int other) {
     const raft::Membership& group = *log(other).membership;
-    const shard::ShardInfo* const entry = log(knower).shard->directory.Find(group.shard);
+    const shards::ShardInfo* const entry = log(knower).shard->directory.Find(group.shard);
     if (entry == nullptr || entry->generation <= group.generation) return false;
     (void)servers_.Handle(other, Bar{{.cluster_id = group.cluster_id,
                                       .shard = group.shard,
                                       .generation = entry->generation}});
     return true;
   };
-  const shard::ShardInfo* const listed = log(machine).shard->directory.Find(id);
+  const shards::ShardInfo* const listed = log(machine).shard->directory.Find(id);
   int found = kNobody;
   for (int m = 0; listed != nullptr && m < state_.size(); ++m) {
     if (state_.machines[m].leader != m || !log(m).shard || log(m).shard->id != id ||
@@ -87,7 +87,7 @@ int Shards::Route(int machine, ShardId id) {
     }
     if (bars(m, machine)) return kNobody;
     const bool known =
-        std::ranges::count(listed->nodes, AddressOfMachine(m), &shard::NodeInfo::address) != 0;
+        std::ranges::count(listed->nodes, AddressOfMachine(m), &shards::NodeInfo::address) != 0;
     if (found == kNobody || (known && !Serves(found)) || (Serves(m) && !Serves(found))) found = m;
   }
   return found;
@@ -106,12 +106,12 @@ Status Shards::Change(int leader, FunctionRef<Status(ShardState&, Writes&)> chan
   return {};
 }
 
-Status Shards::Apply(int leader, const shard::DirectoryChange& change) {
+Status Shards::Apply(int leader, const shards::DirectoryChange& change) {
   return Change(leader,
                 [&](ShardState& next, Writes&) { return ApplyDirectoryChange(next, change); });
 }
 
-Status Shards::Apply(int leader, const shard::Step& step, const Writes& chunk) {
+Status Shards::Apply(int leader, const shards::Step& step, const Writes& chunk) {
   NoteDealings(state_, leader);
   return Change(leader, [&](ShardState& next, Writes& writes) {
     if (IsNextChunk(next, step)) writes |= chunk;
@@ -126,7 +126,7 @@ void Shards::GiveUsers(int from, int to) {
 }
 
 void Shards::Move(int slot, ShardId target) {
-  const shard::Step step{.migration = {.target = target, .slots = RangeOf(slot)}};
+  const shards::Step step{.migration = {.target = target, .slots = RangeOf(slot)}};
   for (int m = 0; m < state_.size(); ++m) {
     if (Serves(m) && log(m).shard->owned.Overlaps(step.migration.slots)) (void)Apply(m, step);
   }
@@ -136,17 +136,17 @@ void Shards::ChangeUsers() {
   for (int m = 0; m < state_.size(); ++m) {
     if (!Serves(m) || log(m).shard->id != kFirstShard) continue;
     servers_.Commit(m, [](Log& next) {
-      next.users = shard::NextNumber(next.users, next.membership->generation);
+      next.users = shards::NextNumber(next.users, next.membership->generation);
     });
   }
 }
 
 // --- Checking in ---
 
-shard::Standing Shards::Present(int leader) const {
+shards::Standing Shards::Present(int leader) const {
   const Machine& m = state_.machines[leader];
-  shard::Standing standing{m.drive.group().cluster_id, shard::DescribeShard(m.drive.group()),
-                           *m.drive.log.shard, m.drive.node, static_cast<uint64_t>(leader)};
+  shards::Standing standing{m.drive.group().cluster_id, shards::DescribeShard(m.drive.group()),
+                            *m.drive.log.shard, m.drive.node, static_cast<uint64_t>(leader)};
   if (!Planted(Mutant::kUsersNotJudged)) standing.shard.users_version = m.drive.log.users;
   standing.cold = m.checked.state != Verdict::kServing;
   return standing;
@@ -180,19 +180,19 @@ void Shards::Vouch(int leader) {
 void Shards::CheckIn(int leader) {
   const ShardId id = log(leader).shard->id;
   if (id == kFirstShard && Serves(leader))
-    (void)Apply(leader, shard::UpdateShard{Present(leader).shard});
+    (void)Apply(leader, shards::UpdateShard{Present(leader).shard});
   const int witness = Route(leader, WitnessOf(id, log(leader).shard->directory));
   if (Planted(Mutant::kNoCheckIn)) Settle(leader, {});
   if (witness == kNobody) return;
   const Condition verdict = Testify(witness, leader);
   if (verdict.state != Verdict::kServing || !log(leader).shard->unsettled)
     return Settle(leader, verdict);
-  (void)Apply(leader, shard::SettleSlots{});
+  (void)Apply(leader, shards::SettleSlots{});
 }
 
 Condition Shards::Testify(int witness, int leader) {
-  const shard::Standing subject = Present(leader);
-  const shard::Standing own = Present(witness);
+  const shards::Standing subject = Present(leader);
+  const shards::Standing own = Present(witness);
   if (const Condition verdict = Judge(own, subject); verdict.state >= Verdict::kBehind)
     Settle(witness, verdict);
   if (state_.machines[witness].checked.state >= Verdict::kBehind) return Machine().checked;
@@ -203,14 +203,14 @@ Condition Shards::Testify(int witness, int leader) {
     places.push_back({address});
     if (!servers_.Reaches(witness, m)) continue;
     places.back().view = servers_.View(m);
-    places.back().view->shard = Encode(
-        shard::ShardView{.condition = state_.machines[m].checked, .run = static_cast<uint64_t>(m)});
+    places.back().view->shard = Encode(shards::ShardView{.condition = state_.machines[m].checked,
+                                                         .run = static_cast<uint64_t>(m)});
   }
   Condition verdict = std::ranges::max(JudgeCopies(subject, own.state.directory, places),
                                        Judge(subject, own), {}, &Condition::state);
   if (verdict.state != Verdict::kServing) return verdict;
-  (void)Apply(witness, shard::UpdateShard{subject.shard});
-  (void)Apply(witness, shard::MergeDirectory{{.slots = subject.state.directory.slots}});
+  (void)Apply(witness, shards::UpdateShard{subject.shard});
+  (void)Apply(witness, shards::MergeDirectory{{.slots = subject.state.directory.slots}});
   NoteConfirmed(state_, witness, leader);
   GiveUsers(witness, leader);
   return verdict;
@@ -218,7 +218,7 @@ Condition Shards::Testify(int witness, int leader) {
 
 // --- Migrating ---
 
-Status Shards::Send(int leader, const shard::Step& step) {
+Status Shards::Send(int leader, const shards::Step& step) {
   const ShardState& own = *log(leader).shard;
   const bool witnesses = step.kind == StepKind::kWitness;
   if (witnesses && Planted(Mutant::kCommitNotWitnessed)) return {};
@@ -231,37 +231,37 @@ Status Shards::Send(int leader, const shard::Step& step) {
 
 // Takes one step of the oldest open export.
 bool Shards::Export(int leader) {
-  using Do = shard::ExportDriver::Verb;
+  using Do = shards::ExportDriver::Verb;
   const std::shared_ptr<const ShardState> own = log(leader).shard;
-  const auto open = std::ranges::find_if_not(own->exports, &shard::Migration::ended);
+  const auto open = std::ranges::find_if_not(own->exports, &shards::Migration::ended);
   Exporter& exporter = state_.machines[leader].exporter;
   if (open == own->exports.end() || open->number != exporter.number) exporter = {};
   if (open == own->exports.end()) return false;
   exporter.number = open->number;
-  const shard::ExportDriver::Action action = *exporter.driver.Next(*open);
+  const shards::ExportDriver::Action action = *exporter.driver.Next(*open);
   Status status;
   if (action.verb == Do::kLog) {
     status = Apply(leader, action.step);
   } else if (action.verb != Do::kSync) {
     status = Send(leader, action.step);
   }
-  if (status.code() == StatusCode::kBusy && open->phase == shard::Phase::kCopying) return false;
+  if (status.code() == StatusCode::kBusy && open->phase == shards::Phase::kCopying) return false;
   exporter.chunks += status.ok() && action.step.kind == StepKind::kChunk;
   exporter.driver.OnDone(action, status, exporter.chunks);
   return status.ok() || status.code() == StatusCode::kInvalidArgument ||
-         open->phase < shard::Phase::kCommitted;
+         open->phase < shards::Phase::kCommitted;
 }
 
 void Shards::WatchImport(int leader) {
   const std::shared_ptr<const ShardState> own = log(leader).shard;
-  const shard::Migration* const import = CurrentImport(*own);
+  const shards::Migration* const import = CurrentImport(*own);
   if (import == nullptr) return;
   if (const int source = Route(leader, import->source); Serves(source)) {
     NoteDealings(state_, leader);
-    (void)Apply(source, shard::Step{StepKind::kInquire, *import});
+    (void)Apply(source, shards::Step{StepKind::kInquire, *import});
   }
-  if (import->phase == shard::Phase::kCopying && Serves(leader))
-    (void)Apply(leader, shard::Step{StepKind::kGiveUp, *import});
+  if (import->phase == shards::Phase::kCopying && Serves(leader))
+    (void)Apply(leader, shards::Step{StepKind::kGiveUp, *import});
 }
 
 // --- Rounds ---
@@ -294,8 +294,8 @@ bool Shards::Gossip() {
       if (log(l).shard->directory != log(hub).shard->directory) {
         NoteDealings(state_, l);
         NoteDealings(state_, hub);
-        (void)Apply(hub, shard::MergeDirectory{log(l).shard->directory});
-        (void)Apply(l, shard::MergeDirectory{log(hub).shard->directory});
+        (void)Apply(hub, shards::MergeDirectory{log(l).shard->directory});
+        (void)Apply(l, shards::MergeDirectory{log(hub).shard->directory});
       }
       GiveUsers(hub, l);
       break;

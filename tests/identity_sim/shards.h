@@ -1,19 +1,19 @@
-// The automatic behaviour of shards' leaders: they carry out the rules of src/shard/core. They
+// The automatic behaviour of shards' leaders: they carry out the rules of src/cluster/shards/core. They
 // check in, act as witnesses, exchange directories and users, and migrate slots.
 #pragma once
 
-#include "identity/view.h"
+#include "cluster/shards/core/check_in.h"
+#include "cluster/shards/core/directory_change.h"
+#include "cluster/shards/core/generation.h"
+#include "cluster/shards/core/migration.h"
 #include "identity_sim/servers.h"
 #include "identity_sim/state.h"
-#include "shard/core/check_in.h"
-#include "shard/core/directory_change.h"
-#include "shard/core/generation.h"
-#include "shard/core/migration.h"
+#include "raft/identity/view.h"
 
 namespace kiwi::identity::sim {
 
 // Returns the commands of a founding record.
-std::vector<std::vector<std::string>> CommandsFor(const shard::GenerationStart& start);
+std::vector<std::vector<std::string>> CommandsFor(const shards::GenerationStart& start);
 void ApplyCommands(const Ticket& record, Log* log);
 
 // Keeps a reference to the state, and has none of its own.
@@ -28,7 +28,7 @@ class Shards {
   bool Gossip();
   void CheckRest();
 
-  void Move(int slot, shard::ShardId target);
+  void Move(int slot, shards::ShardId target);
   void ChangeUsers();
 
  private:
@@ -36,20 +36,20 @@ class Shards {
   // Returns true if the machine leads a shard, and has checked in.
   bool Serves(int machine) const;
   // Returns the leader that the machine reaches under that number, or kNobody.
-  int Route(int machine, shard::ShardId id);
-  Status Change(int leader, FunctionRef<Status(shard::ShardState&, Writes&)> change);
-  Status Apply(int leader, const shard::DirectoryChange& change);
-  Status Apply(int leader, const shard::Step& step, const Writes& chunk = {});
+  int Route(int machine, shards::ShardId id);
+  Status Change(int leader, FunctionRef<Status(shards::ShardState&, Writes&)> change);
+  Status Apply(int leader, const shards::DirectoryChange& change);
+  Status Apply(int leader, const shards::Step& step, const Writes& chunk = {});
   void GiveUsers(int from, int to);
 
-  shard::Standing Present(int leader) const;
+  shards::Standing Present(int leader) const;
   void Settle(int machine, const Condition& verdict);
   void Vouch(int leader);
   void CheckIn(int leader);
   Condition Testify(int witness, int leader);
 
   bool Export(int leader);
-  Status Send(int leader, const shard::Step& step);
+  Status Send(int leader, const shards::Step& step);
   void WatchImport(int leader);
 
   State& state_;

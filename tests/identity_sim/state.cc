@@ -55,18 +55,18 @@ class Hasher {
         d.diverged << 2 | d.copy << 1 | d.staged.has_value());
     Add(d.record.get());
   }
-  void Add(const shard::ShardState& state, uint64_t users) {
+  void Add(const shards::ShardState& state, uint64_t users) {
     Add(users);
-    for (const shard::SlotRange& range : state.owned.ranges()) Add(range.first << 16 | range.last);
-    for (const shard::SlotMap::Run& run : state.directory.slots.runs())
+    for (const shards::SlotRange& range : state.owned.ranges()) Add(range.first << 16 | range.last);
+    for (const shards::SlotMap::Run& run : state.directory.slots.runs())
       Add(run.epoch << 32 | run.owner << 16 | run.range.first);
-    for (const shard::ShardInfo& entry : state.directory.shards) {
+    for (const shards::ShardInfo& entry : state.directory.shards) {
       AddGeneration(entry.generation);
       Add(entry.users_version);
-      for (const shard::NodeInfo& node : entry.nodes) Add(MachineAt(node.address));
+      for (const shards::NodeInfo& node : entry.nodes) Add(MachineAt(node.address));
     }
     for (const auto* const list : {&state.exports, &state.imports}) {
-      for (const shard::Migration& m : *list) Add(m.number << 8 | static_cast<uint64_t>(m.phase));
+      for (const shards::Migration& m : *list) Add(m.number << 8 | static_cast<uint64_t>(m.phase));
     }
   }
   uint64_t hash() const { return hash_; }
@@ -80,9 +80,9 @@ class Hasher {
 
 }  // namespace
 
-shard::SlotSet RangeOf(int slot) {
+shards::SlotSet RangeOf(int slot) {
   constexpr int kWidth = kSlotCount / kSlots;
-  return shard::SlotSet(
+  return shards::SlotSet(
       {static_cast<uint16_t>(slot * kWidth), static_cast<uint16_t>((slot + 1) * kWidth - 1)});
 }
 

@@ -12,21 +12,21 @@
 
 #include "base/function_ref.h"
 #include "base/random.h"
-#include "identity/protocol.h"
-#include "identity/view.h"
-#include "shard/core/migration.h"
-#include "shard/core/state.h"
+#include "cluster/shards/core/migration.h"
+#include "cluster/shards/core/state.h"
+#include "raft/identity/protocol.h"
+#include "raft/identity/view.h"
 
 namespace kiwi::identity::sim {
 
 inline constexpr int kNobody = -1;
 inline constexpr size_t kWritesMax = 256;
 
-inline constexpr shard::ShardId kShards = 3;
+inline constexpr shards::ShardId kShards = 3;
 inline constexpr int kSlots = 4;
 
 // Returns the real slots for which one of the simulator's stands.
-shard::SlotSet RangeOf(int slot);
+shards::SlotSet RangeOf(int slot);
 
 // A set of clients' writes, by their positions in the ledger.
 using Writes = std::bitset<kWritesMax>;
@@ -52,8 +52,8 @@ struct Log {
   raft::LogIndex index = 0;  // Includes entries that are not committed.
   size_t tip = 0;            // The last committed entry, in State::parents.
   Writes writes;
-  std::shared_ptr<const shard::ShardState> shard;  // Null in a cluster without shards.
-  uint64_t users = 0;                              // version of the users
+  std::shared_ptr<const shards::ShardState> shard;  // Null in a cluster without shards.
+  uint64_t users = 0;                               // version of the users
 };
 
 // A data directory.
@@ -81,7 +81,7 @@ struct Drive {
 struct Exporter {
   uint64_t number = 0;  // Of the migration.
   uint64_t chunks = 0;
-  shard::ExportDriver driver;
+  shards::ExportDriver driver;
 };
 
 struct Machine {
@@ -109,7 +109,7 @@ struct Write {
 // The highest epoch in which a slot was served.
 struct Service {
   uint64_t epoch = 0;
-  shard::ShardId shard = shard::kNoShard;
+  shards::ShardId shard = shards::kNoShard;
 };
 
 // A generation for which somebody has made a founding record.

@@ -1,5 +1,5 @@
-# The simulator has its own, optimised copy of the migration's rules, with the planted bugs of shard/core/mutants.h.
-set(core ${PROJECT_SOURCE_DIR}/src/shard/core)
+# The simulator has its own, optimised copy of the migration's rules, with the planted bugs of cluster/shards/core/mutants.h.
+set(core ${PROJECT_SOURCE_DIR}/src/cluster/shards/core)
 add_library(kiwi_shard_simulation STATIC simulation.cc ${core}/migration.cc ${core}/slots.cc ${core}/state.cc)
 target_include_directories(kiwi_shard_simulation PRIVATE ${PROJECT_SOURCE_DIR}/tests)
 target_compile_definitions(kiwi_shard_simulation PUBLIC KIWI_MUTANTS)

@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-namespace kiwi::shard::sim {
+namespace kiwi::shards::sim {
 
 using Verb = ExportDriver::Verb;
 
@@ -329,4 +329,4 @@ void Simulation::Fail(const std::string& what) {
   if (violation_.empty()) violation_ = what;
 }
 
-}  // namespace kiwi::shard::sim
+}  // namespace kiwi::shards::sim

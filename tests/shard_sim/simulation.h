@@ -1,4 +1,4 @@
-// Runs the rules of shard/core/migration.h on three simulated shards, from a seed.
+// Runs the rules of cluster/shards/core/migration.h on three simulated shards, from a seed.
 //
 // A shard is one log, as Raft makes it look: entries apply in order, and a power cut loses those that are not synced.
 // Proposals are delayed or lost, messages also duplicated, and a deposed leader may go on for a while. After each
@@ -17,9 +17,9 @@
 #include <vector>
 
 #include "base/random.h"
-#include "shard/core/migration.h"
+#include "cluster/shards/core/migration.h"
 
-namespace kiwi::shard::sim {
+namespace kiwi::shards::sim {
 
 enum class Fault : uint8_t {
   kLeaderCrash,
@@ -130,4 +130,4 @@ class Simulation {
   std::string violation_;
 };
 
-}  // namespace kiwi::shard::sim
+}  // namespace kiwi::shards::sim

@@ -4,9 +4,9 @@
 
 #include <iostream>
 
-#include "shard/core/mutants.h"
+#include "cluster/shards/core/mutants.h"
 
-namespace kiwi::shard::sim {
+namespace kiwi::shards::sim {
 namespace {
 
 constexpr int kEvents = 600;
@@ -75,4 +75,4 @@ TEST(MigrationSimulation, FindsEachPlantedBug) {
 }
 
 }  // namespace
-}  // namespace kiwi::shard::sim
+}  // namespace kiwi::shards::sim

@@ -7,7 +7,7 @@ function(kiwi_simulator name)
   target_include_directories(${name} PRIVATE ${PROJECT_SOURCE_DIR}/tests)
   target_compile_definitions(${name} PRIVATE KIWI_RAFT_INVARIANTS)
   target_link_libraries(${name} PRIVATE kiwi_base)
-  target_precompile_headers(${name} REUSE_FROM kiwi_base)
+  target_precompile_headers(${name} REUSE_FROM kiwi_base_hot)
 endfunction()
 
 kiwi_simulator(kiwi-sim main.cc)

@@ -99,7 +99,7 @@ class SimProposer {
     std::string_view records() const override {
       return {reinterpret_cast<const char*>(&record.write), sizeof(record.write)};
     }
-    runtime::Priority priority() const override { return runtime::Priority::kNormal; }
+    scheduler::Priority priority() const override { return scheduler::Priority::kNormal; }
     bool slow() const override { return false; }
     void Failed(raft::ProposalError error) override;
     bool WantsRetry() const override { return wants_retry; }

@@ -6,7 +6,7 @@
 
 #include "base/mutex.h"
 #include "raft/core/storage.h"
-#include "raft/storage/log_state.h"
+#include "raft/log/log_state.h"
 
 namespace kiwi::raft {
 

@@ -123,7 +123,7 @@ bool ExpireArg(Context& ctx, std::string_view text, ExpireUnit unit, bool positi
   return true;
 }
 
-ReplyBound::ReplyBound(protocol::ReplyWriter& reply, DeferredReply* deferred)
+ReplyBound::ReplyBound(resp::ReplyWriter& reply, DeferredReply* deferred)
     : reply_(reply),
       deferred_(deferred),
       begin_(reply.buffer().size()),

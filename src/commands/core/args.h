@@ -194,7 +194,7 @@ bool ExpireArg(Context& ctx, std::string_view text, ExpireUnit unit, bool positi
 class ReplyBound {
  public:
   explicit ReplyBound(Context& ctx) : ReplyBound(ctx.reply, ctx.deferred) {}
-  explicit ReplyBound(protocol::ReplyWriter& reply, DeferredReply* deferred = nullptr);
+  explicit ReplyBound(resp::ReplyWriter& reply, DeferredReply* deferred = nullptr);
   // Returns false if a reply of `bulks` bulk strings would be too large, even with empty strings. The handler must then
   // return. Call it before writing anything.
   bool Admits(uint64_t bulks);
@@ -207,7 +207,7 @@ class ReplyBound {
  private:
   size_t Bytes() const;  // Written or deferred.
 
-  protocol::ReplyWriter& reply_;
+  resp::ReplyWriter& reply_;
   DeferredReply* const deferred_;
   const size_t begin_;
   const size_t parts_;  // Deferred parts that precede this reply.

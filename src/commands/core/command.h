@@ -19,7 +19,7 @@
 
 #include "base/thresholds.h"
 #include "keyspace/keyspace.h"
-#include "protocol/reply_writer.h"
+#include "net/resp/reply_writer.h"
 
 namespace kiwi::commands {
 
@@ -161,14 +161,14 @@ struct ServerView;    // commands/core/server_view.h
 class DeferredReply;  // commands/core/deferred_reply.h
 class Budget;         // commands/core/budget.h
 struct Cost;          // commands/core/budget.h
-struct ScriptRun;     // scripting/script_call.h
+struct ScriptRun;     // commands/scripting/script_call.h
 
 // Everything that a handler may use. Lives for one call.
 struct Context {
   Args args;
   keyspace::Db& db;  // The selected database, at the command's time.
   keyspace::Keyspace& keyspace;
-  protocol::ReplyWriter& reply;       // Takes exactly one reply.
+  resp::ReplyWriter& reply;           // Takes exactly one reply.
   uint64_t seed = 0;                  // For random choices. Writes get the seed of their log entry.
   SessionView* session = nullptr;     // Null for writes, which run without a connection.
   ServerView* server = nullptr;       // Null for writes.

@@ -12,7 +12,7 @@
 
 namespace kiwi::commands {
 
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 void DeferredReply::Add(ReplyWriter& reply, size_t bytes, Write write) {
   bytes_ += bytes;

@@ -19,7 +19,7 @@
 #include "commands/core/command.h"
 #include "keyspace/object.h"
 #include "keyspace/types/value_cursor.h"
-#include "protocol/reply_writer.h"
+#include "net/resp/reply_writer.h"
 
 namespace kiwi::commands {
 
@@ -29,7 +29,7 @@ class DeferredReply {
   // Appends one part of a reply. Returns false if that has become impossible and the read must run
   // again. The function must own all that it reads, because the command's arguments may be gone
   // when it runs. It must not change data, because it may never run.
-  using Write = std::function<bool(protocol::ReplyWriter& reply)>;
+  using Write = std::function<bool(resp::ReplyWriter& reply)>;
 
   // `may_block` says whether the handler's thread may block. If it may not, Accepts() returns false, because deferred
   // work takes locks and may run long.
@@ -53,7 +53,7 @@ class DeferredReply {
   }
   bool dropped() const { return unread_; }
   // Defers a part at the present end of `reply`. `bytes` estimates its size.
-  void Add(protocol::ReplyWriter& reply, size_t bytes, Write write);
+  void Add(resp::ReplyWriter& reply, size_t bytes, Write write);
   size_t parts() const { return parts_.size(); }
   // Discards all but the first `parts` parts.
   void TakeBack(size_t parts);

@@ -1,10 +1,10 @@
 #include "commands/core/handler_call.h"
 
+#include "base/fault/poison.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/cluster_mode.h"
 #include "commands/core/key_access.h"
-#include "fault/poison.h"
 #include "keyspace/change.h"
 #include "keyspace/declared_keys.h"
 #include "keyspace/slot_states.h"
@@ -48,7 +48,7 @@ auto WithCheckedKeys(const Command& command, Context& context, Function function
 }
 
 Context ContextOf(keyspace::Keyspace& keyspace, keyspace::Db& db, const HandlerCall& call,
-                  protocol::ReplyWriter& reply) {
+                  resp::ReplyWriter& reply) {
   return {.args = call.args,
           .db = db,
           .keyspace = keyspace,
@@ -85,7 +85,7 @@ bool HasDatabase(const keyspace::Keyspace& keyspace, uint64_t index) {
 }
 
 void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
-                 protocol::ReplyWriter& reply) {
+                 resp::ReplyWriter& reply) {
   if (!HasDatabase(keyspace, static_cast<uint64_t>(call.db))) [[unlikely]]
     return reply.Error(kDbOutOfRange);
   if (!MayUseSlots(keyspace, command, call.args)) [[unlikely]]
@@ -121,7 +121,7 @@ void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const Han
 }
 
 bool AnswerNoOp(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
-                protocol::ReplyWriter& reply) {
+                resp::ReplyWriter& reply) {
   if (!HasDatabase(keyspace, static_cast<uint64_t>(call.db))) return false;
   if (!MayUseSlots(keyspace, command, call.args)) return false;
   keyspace::Db db(keyspace, static_cast<int>(call.db), call.access);

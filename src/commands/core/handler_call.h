@@ -5,7 +5,7 @@
 
 #include "commands/core/command.h"
 #include "keyspace/keyspace.h"
-#include "protocol/reply_writer.h"
+#include "net/resp/reply_writer.h"
 
 namespace kiwi::commands {
 
@@ -29,10 +29,10 @@ struct HandlerCall {
 // Runs the command's handler. Replies with an error instead if the call exceeds its budget or uses a slot that this
 // shard does not serve. The caller holds the command's stripes, exclusively if it writes.
 void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
-                 protocol::ReplyWriter& reply);
+                 resp::ReplyWriter& reply);
 
 // Calls NoOp::answer of a command that has one. The caller holds the command's stripes, at least shared.
 bool AnswerNoOp(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
-                protocol::ReplyWriter& reply);
+                resp::ReplyWriter& reply);
 
 }  // namespace kiwi::commands

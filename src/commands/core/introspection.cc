@@ -123,7 +123,7 @@ bool IsPublic(const Command& command) {
 
 namespace {
 
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 void ReplyNames(ReplyWriter& reply, const std::vector<std::string_view>& names,
                 std::string_view prefix = {}) {

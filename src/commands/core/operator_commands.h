@@ -10,7 +10,7 @@
 #include "base/address.h"
 #include "base/status.h"
 #include "commands/core/command.h"
-#include "protocol/reply_writer.h"
+#include "net/resp/reply_writer.h"
 
 namespace kiwi::commands {
 
@@ -51,7 +51,7 @@ class MapEntry {
   std::string Text(char separator) const {
     return std::string(name_) + separator + (is_number_ ? std::to_string(number_) : text_);
   }
-  void Write(protocol::ReplyWriter& reply) const {
+  void Write(resp::ReplyWriter& reply) const {
     reply.Bulk(name_);
     is_number_ ? reply.Integer(number_) : reply.Bulk(text_);
   }
@@ -64,7 +64,7 @@ class MapEntry {
 };
 
 // Writes a map that starts with `entries`. The caller must then write `further` more pairs of a name and a value.
-inline void ReplyMap(protocol::ReplyWriter& reply, const std::vector<MapEntry>& entries,
+inline void ReplyMap(resp::ReplyWriter& reply, const std::vector<MapEntry>& entries,
                      size_t further = 0) {
   reply.Map(entries.size() + further);
   for (const MapEntry& entry : entries) entry.Write(reply);

@@ -1,4 +1,4 @@
-// Interfaces to src/pubsub, for the lower layers that may not include it.
+// Interfaces to src/clients/pubsub, for the lower layers that may not include it.
 #pragma once
 
 #include <cstddef>
@@ -25,7 +25,7 @@ class SubscriptionsView {
   virtual size_t Count(SubscriptionKind kind) const = 0;
   // Writes the pending messages. Call it before a reply after which the client expects no more messages.
   // Do not call it inside a transaction, where messages follow the reply of EXEC.
-  virtual void WriteArrived(protocol::ReplyWriter& reply) = 0;
+  virtual void WriteArrived(resp::ReplyWriter& reply) = 0;
   // Starts sending the client all commands that this node executes. Returns false if it already monitors.
   virtual bool Monitor() = 0;
 

@@ -58,7 +58,7 @@ bool ParseScanOptions(Context& ctx, size_t first, Scanned scanned, ScanOptions* 
 // Builds the reply of a scan whose cursor and length are known only after its elements.
 class ScanReply {
  public:
-  explicit ScanReply(protocol::ReplyWriter& reply) : reply_(reply), begin_(reply.buffer().size()) {}
+  explicit ScanReply(resp::ReplyWriter& reply) : reply_(reply), begin_(reply.buffer().size()) {}
   void Add(std::string_view element) {
     reply_.Bulk(element);
     ++count_;
@@ -72,7 +72,7 @@ class ScanReply {
   }
 
  private:
-  protocol::ReplyWriter& reply_;
+  resp::ReplyWriter& reply_;
   const size_t begin_;
   size_t count_ = 0;
 };

@@ -38,7 +38,7 @@ namespace metrics {
 class History;
 class Registry;
 }  // namespace metrics
-namespace replication {
+namespace replicas {
 class DataFileMaker;
 }
 namespace request {
@@ -49,10 +49,10 @@ namespace server {
 struct Components;
 class Faults;
 }  // namespace server
-namespace shard {
+namespace shards {
 class Sharding;
 }
-namespace stats {
+namespace monitoring {
 struct Services;
 }
 namespace tls {
@@ -83,7 +83,7 @@ class KeyspaceView {
   virtual uint64_t AppliedIndex() = 0;
 };
 
-// A change of the users, functions or settings of a sharded cluster (shard/log/shared_state.h).
+// A change of the users, functions or settings of a sharded cluster (commands/shared_state.h).
 struct SharedChange {
   std::vector<std::string> args;  // A write for which IsSharedChange holds.
   // The calling user. The write takes effect only if the first shard's record of that user has `user_digest`.
@@ -123,17 +123,17 @@ struct ServerView {
   acl::ConfiguredUsers* configured_users = nullptr;
   acl::AuditLog* audit = nullptr;
   connection::ClientRegistry* clients = nullptr;
-  replication::DataFileMaker* data_files = nullptr;
+  replicas::DataFileMaker* data_files = nullptr;
   request::RequestPath* path = nullptr;
   membership::Services* membership = nullptr;
   backup::Backups* backups = nullptr;
-  shard::Sharding* sharding = nullptr;  // Null on a node that cannot be part of a shard.
-  server::Faults* faults = nullptr;     // Null unless fault.enabled was set at startup.
+  shards::Sharding* sharding = nullptr;  // Null on a node that cannot be part of a shard.
+  server::Faults* faults = nullptr;      // Null unless fault.enabled was set at startup.
   server::Components* components = nullptr;
   request::Stats* counters = nullptr;
   metrics::Registry* statistics = nullptr;
   const metrics::History* history = nullptr;
-  stats::Services* monitoring = nullptr;
+  monitoring::Services* monitoring = nullptr;
 
   // Interfaces for the lower layers, which may not include the implementations.
   KeyspaceView* keyspace = nullptr;

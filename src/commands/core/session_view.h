@@ -15,7 +15,7 @@ struct AclUser;
 namespace kiwi::pubsub {
 class ClientTracking;
 }
-namespace kiwi::replication {
+namespace kiwi::replicas {
 class ReplicaClient;
 }
 
@@ -83,7 +83,7 @@ class SessionView {
   virtual bool in_transaction() const = 0;  // True from MULTI until EXEC has finished.
   virtual SubscriptionsView& subscriptions() = 0;
   virtual pubsub::ClientTracking& tracking() = 0;
-  virtual replication::ReplicaClient& replica() = 0;
+  virtual replicas::ReplicaClient& replica() = 0;
 };
 
 // Returns session.Describe() with the current database, RESP version and priority. Describe() alone may miss changes by

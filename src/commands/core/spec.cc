@@ -11,7 +11,7 @@ namespace kiwi::commands {
 
 void ReplySubcommands(Context& ctx) { ReplySubcommandsOf(ctx.args[0], ctx.reply); }
 
-void ReplySubcommandsOf(std::string_view container, protocol::ReplyWriter& reply) {
+void ReplySubcommandsOf(std::string_view container, resp::ReplyWriter& reply) {
   std::vector<std::string> lines;
   for (const Command& subcommand : CommandTable::Get().FindByName(container)->subcommands) {
     const CommandSpec& spec = *subcommand.spec;
@@ -24,7 +24,7 @@ void ReplySubcommandsOf(std::string_view container, protocol::ReplyWriter& reply
             std::vector<std::string_view>(lines.begin(), lines.end()));
 }
 
-void ReplyHelp(protocol::ReplyWriter& reply, std::string_view command,
+void ReplyHelp(resp::ReplyWriter& reply, std::string_view command,
                std::span<const std::string_view> lines) {
   reply.Array(lines.size() + 3);
   reply.Simple(std::string(command) + " <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");

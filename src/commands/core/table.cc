@@ -14,6 +14,8 @@ namespace kiwi::commands {
 
 namespace {
 
+constinit std::vector<Family> (*g_all_families)() = nullptr;
+
 // The most bytes of a command name or of its arguments that an error message quotes.
 constexpr size_t kShownBytes = 128;
 
@@ -133,7 +135,8 @@ struct CommandTable::Impl {
 };
 
 CommandTable::Impl::Impl() {
-  for (const Family& family : AllFamilies()) {
+  KIWI_CHECK(g_all_families != nullptr, "the program has not called server::InstallTables");
+  for (const Family& family : g_all_families()) {
     for (const CommandSpec& spec : family.specs) {
       Command& command = commands.emplace_back();
       command.spec = Resolve(spec, family.group);
@@ -206,6 +209,8 @@ const Command* CommandTable::Impl::Lookup(std::string_view name, uint16_t parent
     if (names[id] == packed && parents[id] == parent) return by_id[id];
   }
 }
+
+void SetFamilySource(std::vector<Family> (*all_families)()) { g_all_families = all_families; }
 
 CommandTable::CommandTable() : impl_(new Impl) {}
 

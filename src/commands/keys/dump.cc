@@ -13,6 +13,10 @@
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
+#include "keyspace/rdb/format/codes.h"
+#include "keyspace/rdb/format/encoding.h"
+#include "keyspace/rdb/values/decoder.h"
+#include "keyspace/rdb/values/encoder.h"
 #include "keyspace/types/hash_value.h"
 #include "keyspace/types/list_value.h"
 #include "keyspace/types/set_value.h"
@@ -21,10 +25,6 @@
 #include "keyspace/types/type.h"
 #include "keyspace/types/value_cursor.h"
 #include "keyspace/types/zset_value.h"
-#include "rdb/format/codes.h"
-#include "rdb/format/encoding.h"
-#include "rdb/values/decoder.h"
-#include "rdb/values/encoder.h"
 
 namespace kiwi::commands {
 namespace {
@@ -33,7 +33,7 @@ using keyspace::Db;
 using keyspace::kNoExpiry;
 using keyspace::Object;
 using keyspace::Stream;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 constexpr size_t kStreamPartBytes = 80;  // The memory of an entry or a consumer, without its names.
 

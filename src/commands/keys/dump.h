@@ -8,7 +8,7 @@
 
 #include "base/function_ref.h"
 #include "keyspace/keyspace.h"
-#include "rdb/values/decoder.h"
+#include "keyspace/rdb/values/decoder.h"
 
 namespace kiwi::commands {
 

@@ -5,16 +5,16 @@
 #include <vector>
 
 #include "base/hash.h"
-#include "client/client.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/cluster_mode.h"
 #include "commands/core/redact.h"
 #include "commands/core/server_view.h"
 #include "commands/core/spec.h"
+#include "keyspace/rdb/values/encoder.h"
 #include "keyspace/slot_states.h"
-#include "rdb/values/encoder.h"
-#include "tls/store.h"
+#include "net/client/client.h"
+#include "net/tls/store.h"
 
 namespace kiwi::commands {
 namespace {

@@ -121,7 +121,7 @@ bool ParseScanOptions(Context& ctx, size_t first, Scanned scanned, ScanOptions* 
 
 void ScanReply::End(uint64_t cursor) {
   std::string header;
-  protocol::ReplyWriter writer(&header, 2);
+  resp::ReplyWriter writer(&header, 2);
   writer.Array(2);
   writer.Bulk(std::to_string(cursor));
   writer.Array(count_);
@@ -142,7 +142,7 @@ using keyspace::KeyCursor;
 using keyspace::KeyList;
 using keyspace::Keyspace;
 using keyspace::Object;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 constexpr std::string_view kPatternTooComplex =
     "ERR the pattern is too complex for this many keys; use SCAN";

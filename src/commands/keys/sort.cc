@@ -34,7 +34,7 @@ using keyspace::ListWriter;
 using keyspace::Object;
 using keyspace::StringScratch;
 using keyspace::Type;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 // --- the budget ---
 

@@ -30,7 +30,7 @@ using keyspace::Object;
 using keyspace::StringCursor;
 using keyspace::StringScratch;
 using keyspace::Type;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 // Parses "n". If `width` is above 0, also parses "#n" as the offset of the n-th field of `width`
 // bits.

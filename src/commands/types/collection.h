@@ -113,7 +113,7 @@ void PickPositions(Random& random, size_t size, size_t count, Visit visit) {
 template <typename Hash>
 class FieldPicker {
  public:
-  FieldPicker(protocol::ReplyWriter& reply, const Hash& hash, uint64_t seed, bool with_values)
+  FieldPicker(resp::ReplyWriter& reply, const Hash& hash, uint64_t seed, bool with_values)
       : reply_(reply), hash_(hash), random_(seed), with_values_(with_values) {}
 
   // A negative count asks for independent picks.
@@ -163,7 +163,7 @@ class FieldPicker {
     if (with_values_) reply_.Bulk(pair.value);
   }
 
-  protocol::ReplyWriter& reply_;
+  resp::ReplyWriter& reply_;
   const Hash& hash_;
   Random random_;
   const bool with_values_;

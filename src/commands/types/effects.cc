@@ -2,11 +2,11 @@
 
 #include <vector>
 
+#include "keyspace/rdb/format/encoding.h"
+#include "keyspace/rdb/values/encoder.h"
 #include "keyspace/types/hash_value.h"
 #include "keyspace/types/string_value.h"
-#include "protocol/reply_writer.h"
-#include "rdb/format/encoding.h"
-#include "rdb/values/encoder.h"
+#include "net/resp/reply_writer.h"
 
 namespace kiwi::commands {
 namespace {
@@ -80,7 +80,7 @@ void State(const AppliedCommand& done, EffectWriter& out) {
 }  // namespace effects
 
 void AppendCommand(std::span<const std::string_view> args, std::string* out) {
-  protocol::ReplyWriter writer(out, /*resp_version=*/2);
+  resp::ReplyWriter writer(out, /*resp_version=*/2);
   writer.Array(args.size());
   for (const std::string_view arg : args) writer.Bulk(arg);
 }

@@ -1,5 +1,5 @@
 // Translates an applied write into commands that have the same effect on a Redis replica
-// (replication/feed.h). Forwarding the write itself may not work: it can depend on the time and the random seed of
+// (clients/replicas/feed.h). Forwarding the write itself may not work: it can depend on the time and the random seed of
 // its log entry, or be unknown to Redis 7.0.
 #pragma once
 

@@ -38,7 +38,7 @@ using keyspace::ScoredMember;
 using keyspace::ScoredRange;
 using keyspace::Type;
 using keyspace::ZsetReader;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 // --- places and cells ---
 

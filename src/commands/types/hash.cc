@@ -45,7 +45,7 @@ using keyspace::LiveFields;
 using keyspace::LiveHash;
 using keyspace::Object;
 using keyspace::Type;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 // --- writes ---
 

@@ -26,7 +26,7 @@ using keyspace::kNoExpiry;
 using keyspace::Object;
 using keyspace::StringScratch;
 using keyspace::Type;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 constexpr std::string_view kMalformed = "INVALIDOBJ Corrupted HLL object detected";
 

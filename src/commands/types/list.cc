@@ -27,7 +27,7 @@ using keyspace::ListWriter;
 using keyspace::Object;
 using keyspace::StringScratch;
 using keyspace::Type;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 // The ends that a move pops from and pushes to: true for RIGHT, false for LEFT.
 struct MoveEnds {
@@ -42,11 +42,10 @@ void ReplyFromList(Context& ctx, const keyspace::ListReader& list, bool much, si
   if (!much || list.chunks() == nullptr || ctx.deferred == nullptr) return write(list, ctx.reply);
   if (!ctx.deferred->Accepts()) return;
   const auto held = std::make_shared<const keyspace::ListChunks>(*list.chunks());
-  ctx.deferred->Add(ctx.reply, bytes,
-                    [held, write = std::move(write)](protocol::ReplyWriter& reply) {
-                      write(keyspace::ListReader(*held), reply);
-                      return true;
-                    });
+  ctx.deferred->Add(ctx.reply, bytes, [held, write = std::move(write)](resp::ReplyWriter& reply) {
+    write(keyspace::ListReader(*held), reply);
+    return true;
+  });
 }
 
 constexpr KeySpec kMoveKeys[] = {

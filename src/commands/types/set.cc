@@ -30,7 +30,7 @@ using keyspace::Object;
 using keyspace::SetReader;
 using keyspace::SetWriter;
 using keyspace::Type;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 // --- writes ---
 
@@ -373,7 +373,7 @@ void ReplySetResult(Context& ctx) {
   if (!FindSets(ctx, ctx.args.subspan(1), &sets)) return;
   ReplyBound bound(ctx);
   std::string members;
-  protocol::ReplyWriter writer(&members, 2);
+  resp::ReplyWriter writer(&members, 2);
   size_t count = 0;
   VisitResult(kOperation, std::move(sets), [&](std::string_view member) {
     writer.Bulk(member);

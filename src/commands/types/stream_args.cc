@@ -17,7 +17,7 @@ using keyspace::StreamEntry;
 using keyspace::StreamGroup;
 using keyspace::StreamId;
 using keyspace::StreamRange;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 namespace {
 

@@ -34,11 +34,11 @@ bool StreamIntervalArg(Context& ctx, std::string_view from, std::string_view to,
                        keyspace::StreamRange* range);
 bool StreamStartArg(Context& ctx, std::string_view from, keyspace::StreamId* start);
 
-void ReplyStreamId(protocol::ReplyWriter& reply, keyspace::StreamId id);
+void ReplyStreamId(resp::ReplyWriter& reply, keyspace::StreamId id);
 std::string StreamIdText(keyspace::StreamId id);
 // Replies with the id and an array of the entry's fields and values. The caller writes `extra`
 // further elements.
-void ReplyStreamEntry(protocol::ReplyWriter& reply, const keyspace::StreamEntry& entry,
+void ReplyStreamEntry(resp::ReplyWriter& reply, const keyspace::StreamEntry& entry,
                       size_t extra = 0);
 // Replies with an array of entries, deferring a large one. On false the handler must return, and
 // the read runs again on a worker.

@@ -26,7 +26,7 @@ using keyspace::StreamOf;
 using keyspace::StreamRange;
 using keyspace::StreamWriter;
 using keyspace::Type;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 constexpr StreamWriter::Of kGroups = StreamWriter::Of::kGroups;
 

@@ -28,7 +28,7 @@ using keyspace::kNoExpiry;
 using keyspace::Object;
 using keyspace::StringScratch;
 using keyspace::Type;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 // --- whole values ---
 

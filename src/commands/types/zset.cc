@@ -33,7 +33,7 @@ using keyspace::ScoredRange;
 using keyspace::Type;
 using keyspace::ZsetReader;
 using keyspace::ZsetWriter;
-using protocol::ReplyWriter;
+using resp::ReplyWriter;
 
 // --- ranges ---
 

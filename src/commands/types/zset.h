@@ -13,13 +13,13 @@
 namespace kiwi::commands {
 
 // Replies with a member, and optionally its score: flat in RESP2, and as a pair in RESP3.
-inline void ReplyMember(protocol::ReplyWriter& reply, const keyspace::ScoredMember& item,
+inline void ReplyMember(resp::ReplyWriter& reply, const keyspace::ScoredMember& item,
                         bool with_score) {
   if (with_score && reply.resp3()) reply.Array(2);
   reply.Bulk(item.member);
   if (with_score) reply.Double(item.score);
 }
-inline void ReplyMemberCount(protocol::ReplyWriter& reply, size_t count, bool with_scores) {
+inline void ReplyMemberCount(resp::ReplyWriter& reply, size_t count, bool with_scores) {
   reply.Array(with_scores && !reply.resp3() ? 2 * count : count);
 }
 

@@ -51,8 +51,8 @@ struct FeedContext {
   Replayer* replayer = nullptr;  // For this feed alone.
   ImportReport* report = nullptr;
   Clock* clock = nullptr;
-  bool lists_libraries = false;                  // The source answered FUNCTION LIST at the start.
-  shard::SlotSet slots = shard::SlotSet::All();  // For a replica feed; see ReadServedSlots.
+  bool lists_libraries = false;  // The source answered FUNCTION LIST at the start.
+  shards::SlotSet slots = shards::SlotSet::All();  // For a replica feed; see ReadServedSlots.
   // Prefix of progress lines. Empty unless several feeds share the target.
   std::string label = {};
   std::string advice = {};  // Appended to the progress line while Feed::close() is true.

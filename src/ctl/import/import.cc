@@ -24,7 +24,7 @@
 #include "ctl/import/target.h"
 #include "ctl/import/user_copier.h"
 #include "ctl/output.h"
-#include "rdb/format/file_reader.h"
+#include "keyspace/rdb/format/file_reader.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {

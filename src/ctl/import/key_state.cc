@@ -11,10 +11,10 @@
 #include "base/numbers.h"
 #include "commands/types/hll.h"
 #include "ctl/import/held_expiry.h"
-#include "rdb/format/codes.h"
-#include "rdb/format/encoding.h"
-#include "rdb/values/decoder.h"
-#include "rdb/values/encoder.h"
+#include "keyspace/rdb/format/codes.h"
+#include "keyspace/rdb/format/encoding.h"
+#include "keyspace/rdb/values/decoder.h"
+#include "keyspace/rdb/values/encoder.h"
 
 namespace kiwi::ctl {
 namespace {

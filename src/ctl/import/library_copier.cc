@@ -4,9 +4,9 @@
 
 #include "base/hash.h"
 #include "base/text.h"
-#include "rdb/format/codes.h"
-#include "rdb/format/encoding.h"
-#include "script/function.h"
+#include "commands/scripting/lua/function.h"
+#include "keyspace/rdb/format/codes.h"
+#include "keyspace/rdb/format/encoding.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -50,7 +50,7 @@ Result<std::string> LibraryCopier::AllowOverwrite() {
 
 Status LibraryCopier::Add(size_t server, const std::string& code) {
   std::string name;
-  if (const std::string error = script::ParseLibraryHead(code, &name); !error.empty()) {
+  if (const std::string error = lua::ParseLibraryHead(code, &name); !error.empty()) {
     return report_->Refuse("the library " + code.substr(0, code.find('\n')), error);
   }
   of(server)[name] = code;

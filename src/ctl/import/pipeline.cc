@@ -15,7 +15,7 @@
 #include "commands/core/cluster_mode.h"
 #include "commands/core/command.h"
 #include "ctl/output.h"
-#include "protocol/reply_check.h"
+#include "net/resp/reply_check.h"
 
 namespace kiwi::ctl {
 
@@ -59,7 +59,7 @@ constexpr int64_t kRetryDelayMs = 200;
 bool HadNoEffect(std::string_view error) {
   constexpr std::string_view kCodes[] = {"NOTLEADER", "TRYAGAIN", "LOADING", "CLUSTERDOWN",
                                          "MOVED",     "NOQUORUM", "MISCONF"};
-  return std::ranges::count(kCodes, protocol::ErrorCode(error)) > 0;
+  return std::ranges::count(kCodes, resp::ErrorCode(error)) > 0;
 }
 
 // Returns the first error in a reply, or null. The reply to EXEC may hold nested errors.
@@ -232,7 +232,7 @@ Status Pipeline::Read() {
 Status Pipeline::Settle(Pending pending) {
   const std::string& error = pending.error;
   if (pending.selects) return error.empty() ? Status() : OutcomeUnknown("SELECT failed: " + error);
-  const bool unknown = protocol::ErrorCode(error) == "UNKNOWN";
+  const bool unknown = resp::ErrorCode(error) == "UNKNOWN";
   if (unknown && !repeatable_) return OutcomeUnknown(error);
   if (unknown || HadNoEffect(error)) {
     retry_error_ = error;
@@ -288,7 +288,7 @@ Status Pipeline::Recover(const Status& why) {
 
 ShardedPipeline::ShardedPipeline(Pipeline::Options options, Clock* clock)
     : options_(std::move(options)), clock_(clock) {
-  pipelines_[shard::kNoShard] = std::make_unique<Pipeline>(options_, clock_);
+  pipelines_[shards::kNoShard] = std::make_unique<Pipeline>(options_, clock_);
 }
 
 Result<Topology> ShardedPipeline::Parse(const Result<Value>& status) const {
@@ -321,7 +321,7 @@ void ShardedPipeline::AddPipelines(const Topology& topology) {
   }
 }
 
-void ShardedPipeline::Reroute(shard::ShardId shard, Client* leader,
+void ShardedPipeline::Reroute(shards::ShardId shard, Client* leader,
                               std::vector<Pipeline::Request>* requests) {
   const Result<Topology> topology = Parse(leader->Command({"SHARD", "STATUS"}));
   if (!topology.ok()) return;  // The requests fail again, and lead back here.
@@ -403,9 +403,9 @@ Result<Replies> ShardedPipeline::AskAll(uint64_t db, const std::vector<Command>&
 }
 
 bool ShardedPipeline::Ownership::complete() const {
-  shard::SlotSet all;
+  shards::SlotSet all;
   for (const auto& [id, owned] : slots) all = all | owned;
-  return all == shard::SlotSet::All();
+  return all == shards::SlotSet::All();
 }
 
 Result<ShardedPipeline::Ownership> ShardedPipeline::ReadOwnership() {

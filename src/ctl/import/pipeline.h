@@ -166,7 +166,7 @@ class ShardedPipeline final : public Queryable {
  private:
   // The slots that each shard reports as its own.
   struct Ownership {
-    std::map<shard::ShardId, shard::SlotSet> slots;
+    std::map<shards::ShardId, shards::SlotSet> slots;
     int64_t versions = 0;  // Sum of the directory versions. Rises if slots leave and return.
 
     bool complete() const;
@@ -178,14 +178,14 @@ class ShardedPipeline final : public Queryable {
   Result<Topology> Parse(const Result<Value>& status) const;
   void AddPipelines(const Topology& topology);
   // Asks the leader of `shard` where its slots are now, and passes on the requests of those that have left.
-  void Reroute(shard::ShardId shard, Client* leader, std::vector<Pipeline::Request>* requests);
+  void Reroute(shards::ShardId shard, Client* leader, std::vector<Pipeline::Request>* requests);
   Result<Ownership> ReadOwnership();
 
   Pipeline::Options options_;
   Clock* const clock_;
   bool repeatable_ = true;
-  std::map<shard::ShardId, std::unique_ptr<Pipeline>> pipelines_;
-  std::vector<shard::ShardId> owners_;  // By slot; empty without shards.
+  std::map<shards::ShardId, std::unique_ptr<Pipeline>> pipelines_;
+  std::vector<shards::ShardId> owners_;  // By slot; empty without shards.
 };
 
 }  // namespace kiwi::ctl

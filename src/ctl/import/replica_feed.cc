@@ -18,7 +18,7 @@
 #include "ctl/import/feed.h"
 #include "ctl/import/held_expiry.h"
 #include "ctl/output.h"
-#include "rdb/format/file_reader.h"
+#include "keyspace/rdb/format/file_reader.h"
 
 namespace kiwi::ctl {
 namespace {

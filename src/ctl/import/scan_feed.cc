@@ -27,7 +27,7 @@
 #include "base/numbers.h"
 #include "ctl/import/feed.h"
 #include "ctl/output.h"
-#include "rdb/format/encoding.h"
+#include "keyspace/rdb/format/encoding.h"
 
 namespace kiwi::ctl {
 namespace {

@@ -345,7 +345,7 @@ Result<ListedNode> ParseListedNode(const std::string& line) {
       continue;
     }
     const bool single = word.find('-') == std::string::npos;
-    KIWI_ASSIGN_OR_RETURN(const shard::SlotSet range,
+    KIWI_ASSIGN_OR_RETURN(const shards::SlotSet range,
                           ParseSlots(single ? word + "-" + word : word));
     node.slots = node.slots | range;
   }
@@ -401,13 +401,13 @@ Result<std::vector<ListedNode>> ParseClusterNodes(const std::string& text) {
   return nodes;
 }
 
-Result<shard::SlotSet> ReadServedSlots(SourceServer* server) {
+Result<shards::SlotSet> ReadServedSlots(SourceServer* server) {
   const Result<std::vector<ListedNode>> nodes = ListNodes(server);
-  if (nodes.status().code() == StatusCode::kInvalidArgument) return shard::SlotSet::All();
+  if (nodes.status().code() == StatusCode::kInvalidArgument) return shards::SlotSet::All();
   KIWI_RETURN_IF_ERROR(nodes.status());
   const auto self = std::ranges::find_if(*nodes, &ListedNode::myself);
-  if (self == nodes->end()) return shard::SlotSet::All();
-  shard::SlotSet slots = shard::SlotSet::All();
+  if (self == nodes->end()) return shards::SlotSet::All();
+  shards::SlotSet slots = shards::SlotSet::All();
   for (const ListedNode& node : *nodes) {
     if (!node.myself && node.id != self->master) slots = slots - node.slots;
   }

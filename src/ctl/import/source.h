@@ -12,11 +12,11 @@
 #include <vector>
 
 #include "base/mutex.h"
-#include "client/client.h"
+#include "cluster/shards/core/slots.h"
 #include "ctl/import/report.h"
 #include "ctl/member.h"
 #include "ctl/queries.h"
-#include "shard/core/slots.h"
+#include "net/client/client.h"
 
 namespace kiwi::ctl {
 
@@ -132,7 +132,7 @@ struct ListedNode {
   bool myself = false;
   bool connected = false;
   bool migrating = false;
-  shard::SlotSet slots;
+  shards::SlotSet slots;
 
   Member AsMember(bool tls) const;
 };
@@ -140,7 +140,7 @@ struct ListedNode {
 // Parses a reply to CLUSTER NODES. Returns kInvalidArgument for malformed slots.
 Result<std::vector<ListedNode>> ParseClusterNodes(const std::string& text);
 // Returns the slots that a node of a cluster does not attribute to another shard, or all if it refuses CLUSTER NODES.
-Result<shard::SlotSet> ReadServedSlots(SourceServer* server);
+Result<shards::SlotSet> ReadServedSlots(SourceServer* server);
 
 // The server that the operator has named, or all masters of its cluster. Commands without keys go to the
 // first server. Not thread-safe.
@@ -164,8 +164,8 @@ class SourceCluster final : public Queryable {
 
  private:
   std::deque<SourceServer> servers_;
-  std::vector<shard::SlotSet> slots_;  // By server; empty before FindMasters.
-  std::vector<std::string> epochs_;    // By server; set by the first CheckUnchanged.
+  std::vector<shards::SlotSet> slots_;  // By server; empty before FindMasters.
+  std::vector<std::string> epochs_;     // By server; set by the first CheckUnchanged.
   bool is_kiwi_ = false;
 };
 

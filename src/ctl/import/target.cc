@@ -16,8 +16,8 @@
 #include "ctl/import/replayer.h"
 #include "ctl/output.h"
 #include "ctl/queries.h"
-#include "protocol/reply_check.h"
-#include "rdb/format/encoding.h"
+#include "keyspace/rdb/format/encoding.h"
+#include "net/resp/reply_check.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
@@ -87,7 +87,7 @@ Status KeyLoader::OnAnswer(const Pipeline::Request& request, const std::string& 
     return {};
   }
   Command restore = std::move(DecodeCommands(request.bytes).front());
-  if (protocol::ErrorCode(error) != "BUSYKEY")
+  if (resp::ErrorCode(error) != "BUSYKEY")
     return report_->Refuse(KeyName(request.db, restore[1]), error);
   int64_t at_ms = 0;
   ParseInt64(restore[2], &at_ms);
@@ -449,7 +449,7 @@ Status ImportTarget::ReleaseTimes() {
 }
 
 Status ImportTarget::OnAnswer(const Pipeline::Request& request, const std::string& error) {
-  if (error.empty() || protocol::ErrorCode(error) == "BUSYKEY") {
+  if (error.empty() || resp::ErrorCode(error) == "BUSYKEY") {
     for (const ImportJournal::Id id : request.key_ids) journal_.Add(id);
   }
   if (pipeline_.idle()) journal_.Flush();

@@ -19,7 +19,7 @@
 #include "ctl/import/replayer.h"
 #include "ctl/import/report.h"
 #include "ctl/member.h"
-#include "rdb/format/file_reader.h"
+#include "keyspace/rdb/format/file_reader.h"
 
 namespace kiwi::ctl {
 

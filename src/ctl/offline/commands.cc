@@ -15,7 +15,6 @@
 #include <utility>
 #include <vector>
 
-#include "acl/users.h"
 #include "backup/archive_reader.h"
 #include "backup/target.h"
 #include "base/function_ref.h"
@@ -23,22 +22,23 @@
 #include "base/split_args.h"
 #include "base/status.h"
 #include "base/text.h"
+#include "commands/acl/users.h"
 #include "commands/core/feature_level.h"
 #include "commands/core/redact.h"
+#include "commands/scripting/lua/interpreter.h"
+#include "commands/scripting/script_call.h"
 #include "ctl/offline/stored_data.h"
 #include "ctl/output.h"
 #include "datadir/identity.h"
-#include "identity/view.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/scripts.h"
 #include "keyspace/write_checksum.h"
 #include "raft/core/storage.h"
+#include "raft/identity/view.h"
 #include "raft/node/entry_codec.h"
 #include "request/applier.h"
 #include "request/apply_watch.h"
 #include "request/bans.h"
-#include "script/interpreter.h"
-#include "scripting/script_call.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
 
@@ -518,7 +518,7 @@ class Rebuild {
           if (const auto position = raft::ReadVoid(entry)) Void(*position);
           return ForEachCommand(entry, [](const auto& command) { return CheckKnown(command); });
         }));
-    KIWI_RETURN_IF_ERROR(script::ReserveApplyInterpreter());
+    KIWI_RETURN_IF_ERROR(lua::ReserveApplyInterpreter());
     applier_.watch().Start();
     return ForEachEntry(log, meta_.index + 1, raft::kNoLimit, [this](const raft::Entry& entry) {
       meta_.index = entry.index;

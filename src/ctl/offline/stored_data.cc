@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "base/hash.h"
+#include "cluster/shards/log/shard_state.h"
 #include "ctl/output.h"
 #include "datadir/log_summary.h"
 #include "datadir/repair.h"
@@ -20,8 +21,7 @@
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/slot_states.h"
-#include "raft/storage/open_log.h"
-#include "shard/log/shard_state.h"
+#include "raft/log/open_log.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/files.h"
 #include "storage/fs/filesystem.h"

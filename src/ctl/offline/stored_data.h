@@ -11,12 +11,12 @@
 #include <vector>
 
 #include "base/status.h"
+#include "cluster/shards/core/state.h"
 #include "datadir/data_label.h"
 #include "datadir/state_store.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/checkpoint_loader.h"
-#include "raft/storage/durable_log.h"
-#include "shard/core/state.h"
+#include "raft/log/durable_log.h"
 #include "storage/crypt/keyring.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/directory_lock.h"
@@ -118,7 +118,7 @@ struct CheckpointReport {
   uint64_t keys = 0;  // Includes unloadable keys, but not those in slots that the shard hides.
   std::vector<keyspace::UnloadableKey> unloadable;
   std::string salvage_record;
-  shard::ShardState shard;
+  shards::ShardState shard;
 
   // Returns kCorruption, with a line for each key, if a server would not load the file.
   Status Loads() const;

@@ -11,7 +11,7 @@
 #include "base/random.h"
 #include "config/file.h"
 #include "ctl/output.h"
-#include "identity/admission.h"
+#include "raft/identity/admission.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {

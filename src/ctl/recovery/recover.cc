@@ -1,5 +1,5 @@
 // A recovery ends one generation of a shard, that is, one Raft group with its log, and founds the next
-// (identity/recovery.h). It has four phases: survey the nodes, plan each shard, get the operator's consent, and carry
+// (raft/identity/recovery.h). It has four phases: survey the nodes, plan each shard, get the operator's consent, and carry
 // out the plans. The last phase first tries every step that can fail while the old generation still serves. Only then
 // does it bar the old disks, which stops them from acknowledging writes.
 //
@@ -21,25 +21,25 @@
 #include <utility>
 #include <vector>
 
-#include "acl/users.h"
 #include "backup/restore.h"
 #include "base/hash.h"
 #include "base/random.h"
+#include "cluster/shards/core/state.h"
+#include "cluster/shards/log/shard_state.h"
+#include "commands/acl/users.h"
 #include "commands/core/feature_level.h"
 #include "commands/keys/dump.h"
+#include "commands/scripting/lua/interpreter.h"
+#include "commands/shared_state.h"
 #include "ctl/backup.h"
 #include "ctl/offline/stored_data.h"
 #include "ctl/output.h"
 #include "ctl/recovery/survey.h"
 #include "ctl/status.h"
-#include "identity/admission.h"
-#include "identity/recovery.h"
+#include "keyspace/rdb/values/encoder.h"
 #include "raft/core/confchange.h"
-#include "rdb/values/encoder.h"
-#include "script/interpreter.h"
-#include "shard/core/state.h"
-#include "shard/log/shard_state.h"
-#include "shard/log/shared_state.h"
+#include "raft/identity/admission.h"
+#include "raft/identity/recovery.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
@@ -50,10 +50,10 @@ namespace {
 
 // The origin of the keys of each slot of a shard.
 struct SlotSources {
-  std::vector<shard::SlotSet> of_file;  // In the order of Sources::files.
-  shard::SlotSet kept;                  // From the surviving node with the newest data.
-  shard::SlotSet later;                 // From the end of the shard's archive.
-  shard::SlotSet emptied;
+  std::vector<shards::SlotSet> of_file;  // In the order of Sources::files.
+  shards::SlotSet kept;                  // From the surviving node with the newest data.
+  shards::SlotSet later;                 // From the end of the shard's archive.
+  shards::SlotSet emptied;
 };
 
 // The backups and archives of a recovery. Keeps the data of at most two files in memory. Not thread-safe.
@@ -67,7 +67,7 @@ class Sources {
   // Returns true if the backups come from another cluster than the one that `group` belongs to.
   bool IsForeign(const raft::Membership& group) const;
 
-  Result<SlotSources> Assign(const raft::Membership& group, const shard::SlotSet& owned,
+  Result<SlotSources> Assign(const raft::Membership& group, const shards::SlotSet& owned,
                              const Survivor& survivor);
   // Builds one backup file with the shard's new data, uploads it to the donor (the first founder), and puts its name
   // into plan->record. Requires a source file or a surviving node.
@@ -84,13 +84,13 @@ class Sources {
   const RecoverOptions* options_;
   std::unique_ptr<ScratchDir> scratch_;
   std::vector<SourceFile> files_;
-  std::map<shard::ShardId, SourceFile>
+  std::map<shards::ShardId, SourceFile>
       ends_;       // The archives replayed to their ends, filled on demand.
   int saved_ = 0;  // Numbers the files in scratch_.
 };
 
 using backup::Image;
-using shard::SlotSet;
+using shards::SlotSet;
 
 // Saves the node's applied state as a backup.
 Status Download(identity::Nodes& nodes, const Address& node, const std::string& path) {
@@ -144,7 +144,7 @@ Result<Sources> Sources::Read(const RecoverOptions& options) {
                   "give --until-time, or restore one archive at a time");
   std::vector<std::string> origins;
   for (const std::string& from : options.from) {
-    KIWI_RETURN_IF_ERROR(script::ReserveApplyInterpreter());
+    KIWI_RETURN_IF_ERROR(lua::ReserveApplyInterpreter());
     if (!IsBackupFolder(from)) {
       origins.push_back(from);
       continue;
@@ -212,11 +212,11 @@ Result<SlotSources> Sources::Assign(const raft::Membership& group, const SlotSet
                                     const Survivor& survivor) {
   // Each slot comes from the file that has it at the highest epoch, and a copy that was still being migrated in ranks
   // lowest. `copies` uses positions in files_, counted from 1, in place of shard ids.
-  shard::SlotMap copies;
-  for (shard::ShardId at = 1; at <= files_.size(); ++at) {
-    const shard::ShardState& state = files_[at - 1].state;
+  shards::SlotMap copies;
+  for (shards::ShardId at = 1; at <= files_.size(); ++at) {
+    const shards::ShardState& state = files_[at - 1].state;
     copies.Assign(SlotsHeld(state), at, 1);
-    for (const shard::SlotMap::Run& run : state.directory.slots.runs())
+    for (const shards::SlotMap::Run& run : state.directory.slots.runs())
       copies.Assign(SlotSet(run.range) & state.owned, at, run.epoch + 2);
   }
   SlotSources slots = {.emptied = owned};
@@ -225,7 +225,7 @@ Result<SlotSources> Sources::Assign(const raft::Membership& group, const SlotSet
     slots.emptied = slots.emptied - taken;
     return taken;
   };
-  for (shard::ShardId at = 1; at <= files_.size(); ++at)
+  for (shards::ShardId at = 1; at <= files_.size(); ++at)
     slots.of_file.push_back(take(copies.SlotsOf(at)));
   if (!options_->empty) slots.kept = take(survivor.slots);
   for (const SourceFile& file : files_) {
@@ -302,8 +302,8 @@ Status Sources::Stage(identity::Nodes& nodes, const SlotSources& slots, const Su
 using identity::GenerationNumber;
 using identity::RecoveryPlan;
 using identity::Source;
-using shard::ShardId;
-using shard::ShardName;
+using shards::ShardId;
+using shards::ShardName;
 
 // How long to wait for silent nodes, which may only be restarting, for example after an interrupted recovery.
 constexpr int64_t kPatienceMs = 2000;
@@ -365,7 +365,7 @@ Status CheckNotStuck(ClusterClientOptions options) {
 // Returns true if the cluster is already past the generation named by --generation. Without --shard it checks shard 1,
 // which is recovered first.
 bool HasEnded(const ClusterSurvey& cluster, const RecoverOptions& options) {
-  const auto group = cluster.groups.find(std::max(options.shard, shard::kFirstShard));
+  const auto group = cluster.groups.find(std::max(options.shard, shards::kFirstShard));
   return options.generation != 0 && group != cluster.groups.end() &&
          GenerationNumber(group->second.Generation()) > options.generation;
 }
@@ -381,11 +381,11 @@ bool MayHaveGoneOn(const Group& group, const RecoveryPlan& plan) {
 struct Job {
   identity::RecoveryRequest request;
   RecoveryPlan plan;
-  std::optional<shard::GenerationStart> start;  // Only with shards.
-  shard::SlotSet owned;
+  std::optional<shards::GenerationStart> start;  // Only with shards.
+  shards::SlotSet owned;
   SlotSources slots;
-  shard::SlotSet arriving;  // Slots whose incoming copies are dropped.
-  shard::SlotSet ceded;     // Slots that the surviving data own, but the new generation does not.
+  shards::SlotSet arriving;  // Slots whose incoming copies are dropped.
+  shards::SlotSet ceded;     // Slots that the surviving data own, but the new generation does not.
 
   const raft::Membership& group() const { return plan.record.membership; }
 };
@@ -440,7 +440,7 @@ class Recovery {
   // Returns true if --from names a backup folder, which covers all slots, even those of shards that were added later.
   bool restores_all() const { return std::ranges::any_of(options_.from, IsBackupFolder); }
   std::string Label(ShardId id) const {
-    return cluster_.groups.size() == 1 && id == shard::kFirstShard ? "the cluster" : ShardName(id);
+    return cluster_.groups.size() == 1 && id == shards::kFirstShard ? "the cluster" : ShardName(id);
   }
 
   Status Survey() {
@@ -469,7 +469,7 @@ class Recovery {
     std::vector<ShardId> named = options_.lost;
     named.push_back(options_.shard);
     for (const ShardId id : named) {
-      if (id == shard::kNoShard || cluster_.groups.contains(id)) continue;
+      if (id == shards::kNoShard || cluster_.groups.contains(id)) continue;
       return RefuseRecovery("no node that answers knows of " + ShardName(id) +
                             ": name a node of another shard, or a backup of the cluster");
     }
@@ -477,7 +477,8 @@ class Recovery {
     const bool for_one_shard = !restores_all() && (options_.empty || options_.from_node != 0 ||
                                                    options_.waive || options_.generation != 0);
     if (!password_.empty() && cluster_.groups.size() > 1 &&
-        (!several || for_one_shard || std::ranges::count(options_.lost, shard::kFirstShard) != 0)) {
+        (!several || for_one_shard ||
+         std::ranges::count(options_.lost, shards::kFirstShard) != 0)) {
       return RefuseRecovery(
           "a new password needs a recovery of all shards: recover single shards first, "
           "and then give only --set-password-file");
@@ -580,11 +581,11 @@ class Recovery {
       }
       KIWI_RETURN_IF_ERROR(CheckFounder(*founder.view, job->group()).WithContext(at));
     }
-    return PlanSlots(job->plan, shard::SlotSet::All(), job);
+    return PlanSlots(job->plan, shards::SlotSet::All(), job);
   }
 
   Status CheckFounder(const identity::NodeView& node, const raft::Membership& group) const {
-    const bool sharded = group.shard != shard::kFirstShard || cluster_.groups.size() > 1;
+    const bool sharded = group.shard != shards::kFirstShard || cluster_.groups.size() > 1;
     for (const SourceFile& file : sources_.files()) {
       KIWI_RETURN_IF_ERROR(
           raft::CheckFeatureLevel(file.meta.membership.FeatureLevel(), node.self.feature_level));
@@ -603,15 +604,15 @@ class Recovery {
   }
 
   // Decides where the keys of each of the job's slots come from. Slots outside `replaceable` keep their present keys.
-  Status PlanSlots(const RecoveryPlan& plan, const shard::SlotSet& replaceable, Job* job) {
+  Status PlanSlots(const RecoveryPlan& plan, const shards::SlotSet& replaceable, Job* job) {
     const raft::Membership& group = plan.record.membership;
     const bool own_log = job->request.source == Source::kSurvivors;
     const Survivor survivor =
         FindSurvivor(std::span(plan.founders).first(own_log ? 1 : plan.founders.size()));
     KIWI_ASSIGN_OR_RETURN(job->start, PlanShardStart(nodes_, cluster_, group, lost_));
     job->owned =
-        job->start ? job->start->directory.slots.SlotsOf(group.shard) : shard::SlotSet::All();
-    const shard::SlotSet spared = (job->owned - replaceable) & survivor.slots;
+        job->start ? job->start->directory.slots.SlotsOf(group.shard) : shards::SlotSet::All();
+    const shards::SlotSet spared = (job->owned - replaceable) & survivor.slots;
     KIWI_ASSIGN_OR_RETURN(job->slots, sources_.Assign(group, job->owned - spared, survivor));
     job->slots.kept = job->slots.kept | spared;
     if (replaces_keys()) job->arriving = survivor.arriving - job->owned;
@@ -651,7 +652,7 @@ class Recovery {
       AddLine("note",
               "this begins another cluster, which bars no disk and joins no shard of the old one");
     DescribeKeys(job);
-    if (job.start && group.shard == shard::kFirstShard && !options_.from.empty() &&
+    if (job.start && group.shard == shards::kFirstShard && !options_.from.empty() &&
         !HasAnyData(old))
       ShowLine("loses",
                "the keys of any shard that is younger than the backup and does not answer");
@@ -673,7 +674,7 @@ class Recovery {
   }
 
   void DescribeKeys(const Job& job) {
-    const auto in = [&job](const shard::SlotSet& slots) {
+    const auto in = [&job](const shards::SlotSet& slots) {
       return slots == job.owned ? "" : " in the slots " + slots.ToString();
     };
     if (!replaces_keys()) {
@@ -752,7 +753,7 @@ class Recovery {
   }
 
   void DescribeLeftSlots(const std::vector<ShardId>& shards) {
-    shard::SlotSet left;
+    shards::SlotSet left;
     for (const SourceFile& file : sources_.files()) {
       const ShardId id = file.meta.membership.shard;
       if (options_.shard == 0 || sources_.files().size() == 1 ||
@@ -877,8 +878,8 @@ class Recovery {
         login.password = password_;
       }
       // Wait until this shard has its data and a leader, because later shards need its users and directory. Wait for it
-      // to serve only after the loop, because another shard must confirm it first (shard/core/check_in.h).
-      KIWI_RETURN_IF_ERROR(AwaitService(job.plan.founders, shard::kNoShard, job.group().generation,
+      // to serve only after the loop, because another shard must confirm it first (cluster/shards/core/check_in.h).
+      KIWI_RETURN_IF_ERROR(AwaitService(job.plan.founders, shards::kNoShard, job.group().generation,
                                         &job.plan.record));
     }
     for (const Job& job : jobs)
@@ -890,13 +891,14 @@ class Recovery {
   // Completes plan.record, the founding record, with the commands that set the users and the shard state. If the data
   // come from a file, also builds and uploads that file.
   Status Prepare(const Job& job, RecoveryPlan& plan) {
-    const bool first = job.group().shard == shard::kFirstShard;
+    const bool first = job.group().shard == shards::kFirstShard;
     std::vector<std::vector<std::string>>& logged = plan.record.commands;
     const bool foreign = sources_.IsForeign(job.group());
     logged.clear();
     // The functions of another cluster's backup stay, and its users are added.
     if (job.start && job.start->users.version != 0 && !(first && foreign))
-      logged.push_back(commands::MakeSharedCopyCommand(job.start->users));
+      logged.push_back(
+          commands::MakeSharedCopyCommand(job.start->users.version, job.start->users.state));
     if (const identity::Surveyed* const holder = FindSourceOfUsers(job);
         holder != nullptr && password_.empty()) {
       Result<std::string> users = nodes_.Call(holder->address, identity::ReadUsers{});
@@ -915,7 +917,7 @@ class Recovery {
   }
 
   // Waits until the nodes have the data and a leader. Unless `id` is kNoShard, also waits until the shard has passed
-  // its check-in (shard/core/check_in.h). If `record` is set, it is sent to the other founders once the first one has
+  // its check-in (cluster/shards/core/check_in.h). If `record` is set, it is sent to the other founders once the first one has
   // taken it, in case they missed it.
   Status AwaitService(const std::vector<identity::Surveyed>& founders, ShardId id,
                       uint64_t generation, const identity::Ticket* record = nullptr) {
@@ -938,11 +940,11 @@ class Recovery {
                 node.address.ToString() + " has no data or no leader yet " + node.error};
       }
       const identity::Condition check = group.CheckedIn();
-      if (id == shard::kNoShard || check.state == identity::State::kServing) return {};
+      if (id == shards::kNoShard || check.state == identity::State::kServing) return {};
       return {StatusCode::kBusy, check.reason};
     });
     const uint64_t number = GenerationNumber(generation);
-    if (status.ok() && id != shard::kNoShard)
+    if (status.ok() && id != shards::kNoShard)
       Print(fmt::format("{}: generation {} serves\n", Label(id), number),
             Listed("recovered", {{"shard", id}, {"generation", number}}));
     if (status.ok()) return {};
@@ -959,9 +961,9 @@ class Recovery {
   const std::string password_;  // Empty unless it is to be set.
   std::vector<ShardId> lost_;   // Shards that need not answer.
   ClusterSurvey cluster_;
-  shard::SlotSet planned_;               // The slots whose keys the plan is about.
-  ShardId described_ = shard::kNoShard;  // The shard whose plan is being printed.
-  std::string facts_;                    // The input of the plan's hash.
+  shards::SlotSet planned_;               // The slots whose keys the plan is about.
+  ShardId described_ = shards::kNoShard;  // The shard whose plan is being printed.
+  std::string facts_;                     // The input of the plan's hash.
 };
 
 }  // namespace

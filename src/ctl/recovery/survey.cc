@@ -12,12 +12,12 @@
 #include <utility>
 
 #include "base/process.h"
+#include "cluster/membership/remote_nodes.h"
+#include "cluster/shards/core/check_in.h"
 #include "config/file.h"
-#include "identity/recovery.h"
-#include "membership/remote_nodes.h"
+#include "net/tls/store.h"
+#include "raft/identity/recovery.h"
 #include "raft/transport/transport.h"
-#include "shard/core/check_in.h"
-#include "tls/store.h"
 
 namespace kiwi::ctl {
 
@@ -147,22 +147,22 @@ namespace {
 using identity::Surveyed;
 using Addresses = std::vector<Address>;
 
-shard::ShardView ShardViewOf(const Surveyed& node) {
-  return Decode<shard::ShardView>(node.view ? node.view->shard : "").value_or(shard::ShardView());
+shards::ShardView ShardViewOf(const Surveyed& node) {
+  return Decode<shards::ShardView>(node.view ? node.view->shard : "").value_or(shards::ShardView());
 }
 
 // Returns true if the node knows no other shard, although there are signs that it belongs to a sharded cluster.
 bool HasLostDirectory(const Surveyed& node) {
-  const shard::ShardView own = ShardViewOf(node);
+  const shards::ShardView own = ShardViewOf(node);
   if (!node.view || own.state.directory.shards.size() > 1) return false;
   const bool lost_log = !node.view->blank() && node.view->disk != identity::Disk::kIntact;
   return node.view->called_as != 0 || own.condition.state == identity::State::kBehind ||
          (lost_log && own.caller);
 }
 
-void AddStates(const Group& group, std::vector<shard::ShardState>* states) {
+void AddStates(const Group& group, std::vector<shards::ShardState>* states) {
   for (const Surveyed& node : group.nodes) {
-    if (shard::ShardState state = ShardViewOf(node).state; state.sharded())
+    if (shards::ShardState state = ShardViewOf(node).state; state.sharded())
       states->push_back(std::move(state));
   }
 }
@@ -171,10 +171,10 @@ bool Leads(const Surveyed& node) {
   return node.view && !node.view->barred() && node.view->leader == node.view->self.id;
 }
 
-raft::Membership MembershipOf(uint64_t cluster_id, const shard::ShardInfo& entry) {
+raft::Membership MembershipOf(uint64_t cluster_id, const shards::ShardInfo& entry) {
   raft::Membership group = {
       .cluster_id = cluster_id, .shard = entry.id, .generation = entry.generation};
-  for (const shard::NodeInfo& node : entry.nodes) {
+  for (const shards::NodeInfo& node : entry.nodes) {
     group.Put({.id = node.id,
                .raft_host = node.address.host,
                .raft_port = node.address.port,
@@ -269,14 +269,14 @@ class Surveyor {
   // Surveys the shards in the newest known directory. These may have a newer one, so it repeats until no node is new.
   void FollowDirectory() {
     for (bool grown = true; std::exchange(grown, false);) {
-      std::vector<shard::ShardState> states;
+      std::vector<shards::ShardState> states;
       for (const auto& [id, group] : cluster_.groups) AddStates(group, &states);
-      shard::Directory directory = shard::NewestDirectory(states);
-      directory.Merge(shard::NewestDirectory(cluster_.stored));
-      for (const shard::ShardInfo& entry : directory.shards) {
+      shards::Directory directory = shards::NewestDirectory(states);
+      directory.Merge(shards::NewestDirectory(cluster_.stored));
+      for (const shards::ShardInfo& entry : directory.shards) {
         Group& group = cluster_.groups[entry.id];
         group.known = MembershipOf(cluster_id_, entry);
-        const auto is_new = [&group](const shard::NodeInfo& node) {
+        const auto is_new = [&group](const shards::NodeInfo& node) {
           return !HasSurveyed(group.nodes, node.address);
         };
         if (std::ranges::none_of(entry.nodes, is_new)) continue;
@@ -286,8 +286,8 @@ class Surveyor {
     }
   }
 
-  Result<ClusterSurvey> Finish(shard::ShardId newcomers_shard) {
-    if (cluster_.groups.empty()) cluster_.groups[shard::kFirstShard] = {};
+  Result<ClusterSurvey> Finish(shards::ShardId newcomers_shard) {
+    if (cluster_.groups.empty()) cluster_.groups[shards::kFirstShard] = {};
     if (cluster_.groups.size() == 1) newcomers_shard = cluster_.groups.begin()->first;
     const auto group = cluster_.groups.find(newcomers_shard);
     Addresses newcomers;
@@ -324,8 +324,8 @@ class Surveyor {
       for (const raft::Member& member : file.meta.membership.members) {
         if (member.raft_port != 0) former.push_back(identity::AddressOf(member));
       }
-      for (const shard::ShardInfo& entry : file.state.directory.shards) {
-        for (const shard::NodeInfo& node : entry.nodes) former.push_back(node.address);
+      for (const shards::ShardInfo& entry : file.state.directory.shards) {
+        for (const shards::NodeInfo& node : entry.nodes) former.push_back(node.address);
       }
     }
     const auto is_named = [this](const Address& at) { return HasSurveyed(blank_, at); };
@@ -354,8 +354,8 @@ class Surveyor {
 
 }  // namespace
 
-shard::SlotSet SlotsHeld(const shard::ShardState& state) {
-  return state.sharded() ? state.owned | state.Arriving() : shard::SlotSet::All();
+shards::SlotSet SlotsHeld(const shards::ShardState& state) {
+  return state.sharded() ? state.owned | state.Arriving() : shards::SlotSet::All();
 }
 
 uint64_t Group::Generation() const {
@@ -385,7 +385,7 @@ bool ClusterSurvey::HasDiskAt(const Address& address) const {
 
 Result<ClusterSurvey> SurveyCluster(identity::Nodes& nodes, const Addresses& addresses,
                                     std::span<const SourceFile> files,
-                                    shard::ShardId newcomers_shard) {
+                                    shards::ShardId newcomers_shard) {
   Surveyor surveyor(&nodes);
   KIWI_RETURN_IF_ERROR(surveyor.Begin(addresses));
   KIWI_RETURN_IF_ERROR(surveyor.FollowCallers());
@@ -401,14 +401,14 @@ Survivor FindSurvivor(std::span<const Surveyed> founders) {
                       view.last_term, view.last_index);
   });
   if (best.view->last_index == 0) return {};
-  const shard::ShardState state = ShardViewOf(best).state;
+  const shards::ShardState state = ShardViewOf(best).state;
   return {.node = &best, .slots = SlotsHeld(state), .arriving = state.Arriving()};
 }
 
 const Surveyed* FindNewestUsers(const ClusterSurvey& cluster, raft::NodeId donor) {
   const auto rank = [donor](const Surveyed& node) {
     const identity::NodeView& view = *node.view;
-    return std::tuple(ShardViewOf(node).users_version, view.membership.shard == shard::kFirstShard,
+    return std::tuple(ShardViewOf(node).users_version, view.membership.shard == shards::kFirstShard,
                       view.membership.generation, !view.distrusted, view.users_term,
                       view.users_index, view.self.id == donor);
   };
@@ -423,14 +423,13 @@ const Surveyed* FindNewestUsers(const ClusterSurvey& cluster, raft::NodeId donor
   return newest;
 }
 
-Result<std::optional<shard::GenerationStart>> PlanShardStart(identity::Nodes& nodes,
-                                                             const ClusterSurvey& cluster,
-                                                             const raft::Membership& group,
-                                                             std::span<const shard::ShardId> lost) {
+Result<std::optional<shards::GenerationStart>> PlanShardStart(
+    identity::Nodes& nodes, const ClusterSurvey& cluster, const raft::Membership& group,
+    std::span<const shards::ShardId> lost) {
   // The state of another shard counts as stale unless its leader answers, because only a leader knows all that the
   // shard has acknowledged.
-  std::vector<shard::ShardState> answering;
-  std::vector<shard::ShardState> stale;
+  std::vector<shards::ShardState> answering;
+  std::vector<shards::ShardState> stale;
   for (const auto& [id, other] : cluster.groups) {
     const bool counts = id == group.shard || std::ranges::any_of(other.nodes, Leads);
     AddStates(other, counts ? &answering : &stale);
@@ -440,11 +439,11 @@ Result<std::optional<shard::GenerationStart>> PlanShardStart(identity::Nodes& no
   const bool misses_shards =
       cluster.groups.size() == 1 &&
       std::ranges::any_of(cluster.groups.begin()->second.nodes, HasLostDirectory);
-  if (misses_shards || (!sharded && group.shard != shard::kFirstShard))
+  if (misses_shards || (!sharded && group.shard != shards::kFirstShard))
     return Status(StatusCode::kInvalidArgument, "name a node of another shard as well");
-  if (!sharded) return std::optional<shard::GenerationStart>();
-  KIWI_ASSIGN_OR_RETURN(shard::GenerationStart start,
-                        shard::PlanGeneration(group, answering, stale, lost));
+  if (!sharded) return std::optional<shards::GenerationStart>();
+  KIWI_ASSIGN_OR_RETURN(shards::GenerationStart start,
+                        shards::PlanGeneration(group, answering, stale, lost));
   for (const auto& [id, other] : cluster.groups) {
     for (const Surveyed& node : other.nodes) {
       if (ShardViewOf(node).users_version <= start.users.version ||
@@ -452,7 +451,7 @@ Result<std::optional<shard::GenerationStart>> PlanShardStart(identity::Nodes& no
         continue;
       KIWI_ASSIGN_OR_RETURN(const std::string bytes,
                             nodes.Call(node.address, identity::ReadShared{}));
-      start.users = Decode<shard::SharedCopy>(bytes).value_or(start.users);
+      start.users = Decode<shards::SharedCopy>(bytes).value_or(start.users);
     }
   }
   return std::optional(std::move(start));

@@ -13,11 +13,11 @@
 
 #include "base/function_ref.h"
 #include "base/status.h"
+#include "cluster/shards/core/generation.h"
+#include "cluster/shards/core/state.h"
 #include "ctl/cluster_client.h"
-#include "identity/protocol.h"
-#include "identity/view.h"
-#include "shard/core/generation.h"
-#include "shard/core/state.h"
+#include "raft/identity/protocol.h"
+#include "raft/identity/view.h"
 
 namespace kiwi::ctl {
 
@@ -54,19 +54,19 @@ struct SourceFile {
   int64_t unix_ms = 0;
   bool ends_early = false;  // The archive ends before the target.
   raft::SnapshotMeta meta;
-  shard::ShardState state;
+  shards::ShardState state;
   bool has_other_databases = false;  // Has keys outside of database 0.
 };
 
 // The node whose data a recovery may keep. `node` is null if there is none.
 struct Survivor {
   const identity::Surveyed* node = nullptr;
-  shard::SlotSet slots;     // The slots whose keys it has.
-  shard::SlotSet arriving;  // The subset that another shard is still handing over.
+  shards::SlotSet slots;     // The slots whose keys it has.
+  shards::SlotSet arriving;  // The subset that another shard is still handing over.
 };
 
 // Returns the slots whose keys are complete in data with this state.
-shard::SlotSet SlotsHeld(const shard::ShardState& state);
+shards::SlotSet SlotsHeld(const shards::ShardState& state);
 
 // The nodes of one shard.
 struct Group {
@@ -75,14 +75,14 @@ struct Group {
 
   // Returns the newest generation that any node or backup knows of.
   uint64_t Generation() const;
-  // Returns whether the shard may serve according to its leader's check-in with another shard (shard/core/check_in.h).
+  // Returns whether the shard may serve according to its leader's check-in with another shard (cluster/shards/core/check_in.h).
   // If several nodes lead, returns the worst result.
   identity::Condition CheckedIn() const;
 };
 
 struct ClusterSurvey {
-  std::map<shard::ShardId, Group> groups;  // Not empty.
-  std::vector<shard::ShardState> stored;   // The states in backups of this cluster.
+  std::map<shards::ShardId, Group> groups;  // Not empty.
+  std::vector<shards::ShardState> stored;   // The states in backups of this cluster.
 
   // Returns true if the node at this address answers with a disk of this cluster.
   bool HasDiskAt(const Address& address) const;
@@ -93,7 +93,7 @@ struct ClusterSurvey {
 // else to the only shard. Returns kBusy if no node answers.
 Result<ClusterSurvey> SurveyCluster(identity::Nodes& nodes, const std::vector<Address>& addresses,
                                     std::span<const SourceFile> files,
-                                    shard::ShardId newcomers_shard);
+                                    shards::ShardId newcomers_shard);
 
 // Returns the node with the newest data among `founders`, the members of the recovered shard.
 Survivor FindSurvivor(std::span<const identity::Surveyed> founders);
@@ -103,10 +103,9 @@ Survivor FindSurvivor(std::span<const identity::Surveyed> founders);
 const identity::Surveyed* FindNewestUsers(const ClusterSurvey& cluster, raft::NodeId donor);
 
 // Plans the shard state with which the recovered `group` begins. That state includes the newest functions, settings and
-// users of any intact node. Returns nullopt without shards, and fails like shard::PlanGeneration.
-Result<std::optional<shard::GenerationStart>> PlanShardStart(identity::Nodes& nodes,
-                                                             const ClusterSurvey& cluster,
-                                                             const raft::Membership& group,
-                                                             std::span<const shard::ShardId> lost);
+// users of any intact node. Returns nullopt without shards, and fails like shards::PlanGeneration.
+Result<std::optional<shards::GenerationStart>> PlanShardStart(
+    identity::Nodes& nodes, const ClusterSurvey& cluster, const raft::Membership& group,
+    std::span<const shards::ShardId> lost);
 
 }  // namespace kiwi::ctl

@@ -53,10 +53,10 @@ Result<Topology> DirectoryClient::Read() {
   return topology;
 }
 
-Result<shard::ShardId> DirectoryClient::AddShard(std::vector<std::string> nodes) {
+Result<shards::ShardId> DirectoryClient::AddShard(std::vector<std::string> nodes) {
   nodes.insert(nodes.begin(), {"SHARD", "ADD"});
   KIWI_ASSIGN_OR_RETURN(const Value reply, Send(nodes));
-  return static_cast<shard::ShardId>(reply.number());
+  return static_cast<shards::ShardId>(reply.number());
 }
 
 Result<Topology> DirectoryClient::Await(FunctionRef<bool(const Topology&)> reached) {
@@ -93,7 +93,7 @@ Result<Value> DirectoryClient::Repeat(const ClusterClientOptions& cluster,
 // Switches to the nodes of shard 1. A cluster without shards is about to become shard 1, so its nodes are kept.
 void DirectoryClient::FollowFirstShard(const Topology& topology) {
   located_ = true;
-  if (const Shard* first = topology.Find(shard::kFirstShard)) {
+  if (const Shard* first = topology.Find(shards::kFirstShard)) {
     options_ = OptionsFor(*first, options_);
   }
 }
@@ -120,7 +120,7 @@ bool HasEnded(const Value& migration) {
 // Asks the source for one migration, and follows it to its end.
 class Attempt {
  public:
-  Attempt(DirectoryClient* directory, Shard source, Shard target, shard::SlotSet slots)
+  Attempt(DirectoryClient* directory, Shard source, Shard target, shards::SlotSet slots)
       : directory_(*directory),
         source_(std::move(source)),
         target_(std::move(target)),
@@ -168,7 +168,7 @@ class Attempt {
 
   std::vector<std::string> Request() const {
     std::vector<std::string> words = {"CLUSTER", "MIGRATESLOTS", "SLOTSRANGE"};
-    for (const shard::SlotRange& range : slots_.ranges()) {
+    for (const shards::SlotRange& range : slots_.ranges()) {
       words.insert(words.end(), {std::to_string(range.first), std::to_string(range.last)});
     }
     words.insert(words.end(), {"NODE", target_.nodes.front().name});
@@ -191,7 +191,7 @@ class Attempt {
   }
 
   bool IsOwn(const Value& migration) const {
-    const Result<shard::SlotSet> slots = ParseSlots(migration["slot_ranges"].text);
+    const Result<shards::SlotSet> slots = ParseSlots(migration["slot_ranges"].text);
     return IsExport(migration) && slots.ok() && *slots == slots_;
   }
 
@@ -214,7 +214,7 @@ class Attempt {
   DirectoryClient& directory_;
   const Shard source_;
   const Shard target_;
-  const shard::SlotSet slots_;
+  const shards::SlotSet slots_;
   std::set<std::string> earlier_;  // The migrations that were listed before the request.
   bool contended_ = false;
 };
@@ -281,17 +281,17 @@ Result<Topology> ReadSharded(DirectoryClient* directory) {
 }
 
 // Returns the server's plan. Unless `only_source` is kNoShard, it keeps only the moves from that shard.
-Result<MovePlan> FetchPlan(DirectoryClient* directory, shard::ShardId only_source) {
+Result<MovePlan> FetchPlan(DirectoryClient* directory, shards::ShardId only_source) {
   KIWI_ASSIGN_OR_RETURN(const Value reply, directory->Send({"SHARD", "PLAN", "SLOTS"}));
   MovePlan plan;
   for (const Value& action : reply.items) {
     if (action["action"].text != "migrate") {
       return Status(StatusCode::kUnavailable, "there is no plan: " + action["description"].text);
     }
-    SlotMove move{.source = static_cast<shard::ShardId>(action["source"].number()),
-                  .target = static_cast<shard::ShardId>(action["target"].number())};
+    SlotMove move{.source = static_cast<shards::ShardId>(action["source"].number()),
+                  .target = static_cast<shards::ShardId>(action["target"].number())};
     KIWI_ASSIGN_OR_RETURN(move.slots, ParseSlots(action["slots"].text));
-    if (only_source != shard::kNoShard && move.source != only_source) continue;
+    if (only_source != shards::kNoShard && move.source != only_source) continue;
     plan.push_back({.move = std::move(move), .bytes = action["bytes"].number()});
   }
   return plan;
@@ -315,7 +315,7 @@ std::string DescribePlan(const MovePlan& plan) {
   return Table(rows);
 }
 
-Status ShowPlan(DirectoryClient* directory, shard::ShardId only_source) {
+Status ShowPlan(DirectoryClient* directory, shards::ShardId only_source) {
   KIWI_ASSIGN_OR_RETURN(const MovePlan plan, FetchPlan(directory, only_source));
   Json moves = Json::array();
   for (const PlannedMove& planned : plan) moves.push_back(JsonOfMove(planned));
@@ -326,7 +326,7 @@ Status ShowPlan(DirectoryClient* directory, shard::ShardId only_source) {
 // Executes the moves of the plan in order. Returns kBusy if somebody else has moved slots, which makes the rest of the
 // plan obsolete.
 Status CarryOut(DirectoryClient* directory, const MovePlan& plan, const Topology& planned_for) {
-  shard::SlotSet moved;
+  shards::SlotSet moved;
   for (size_t i = 0; i < plan.size(); ++i) {
     KIWI_ASSIGN_OR_RETURN(const Topology now, AwaitNoMigration(directory));
     const auto same = [&moved](const Shard& a, const Shard& b) {
@@ -350,7 +350,7 @@ Status CarryOut(DirectoryClient* directory, const MovePlan& plan, const Topology
 
 // Fetches a plan and carries it out, and plans again only if other migrations interfere. It does not repeat until the
 // plan is empty, because under writes that may never happen.
-Status FollowPlan(DirectoryClient* directory, shard::ShardId only_source) {
+Status FollowPlan(DirectoryClient* directory, shards::ShardId only_source) {
   for (int round = 1;; ++round) {
     KIWI_ASSIGN_OR_RETURN(Topology topology, directory->Read());
     if (std::ranges::any_of(topology.shards, &Shard::migrating)) {
@@ -382,7 +382,7 @@ Status PreviewAddition(DirectoryClient* directory, const std::string& raft_addre
   for (const Shard& shard : topology.shards) {
     if (HasNodeAt(shard, raft_address)) {
       PrintLine(fmt::format("These nodes are {} already.", shard.Label()));
-      return ShowPlan(directory, shard::kNoShard);
+      return ShowPlan(directory, shards::kNoShard);
     }
     bytes += shard.bytes;
     sharing += shard.draining ? 0 : 1;
@@ -403,7 +403,7 @@ Status CheckSettled(const Shard& shard) {
                                      : "gets no slots, because it is full or unhealthy")};
 }
 
-Status Drain(DirectoryClient* directory, shard::ShardId id) {
+Status Drain(DirectoryClient* directory, shards::ShardId id) {
   KIWI_RETURN_IF_ERROR(FollowPlan(directory, id));
   KIWI_ASSIGN_OR_RETURN(const Topology topology, AwaitNoMigration(directory));
   const Shard* const shard = topology.Find(id);
@@ -413,12 +413,12 @@ Status Drain(DirectoryClient* directory, shard::ShardId id) {
 }
 
 Status EvenOut(DirectoryClient* directory) {
-  KIWI_RETURN_IF_ERROR(FollowPlan(directory, shard::kNoShard));
+  KIWI_RETURN_IF_ERROR(FollowPlan(directory, shards::kNoShard));
   KIWI_ASSIGN_OR_RETURN(const Topology topology, AwaitNoMigration(directory));
   for (const Shard& shard : topology.shards) KIWI_RETURN_IF_ERROR(CheckSettled(shard));
   // Ask for one more plan only to get its error: if a full shard has cut the last plan short, the server refuses and
   // says why.
-  const Status further = FetchPlan(directory, shard::kNoShard).status();
+  const Status further = FetchPlan(directory, shards::kNoShard).status();
   return further.code() == StatusCode::kInvalidArgument ? further : Status();
 }
 
@@ -429,7 +429,7 @@ constexpr char kRunAgain[] = "No data are lost. Run the same command again to co
 Status AddShard(DirectoryClient* directory, const std::vector<std::string>& nodes, bool rebalance,
                 bool dry_run) {
   if (dry_run) return PreviewAddition(directory, nodes.front());
-  KIWI_ASSIGN_OR_RETURN(const shard::ShardId id, directory->AddShard(nodes));
+  KIWI_ASSIGN_OR_RETURN(const shards::ShardId id, directory->AddShard(nodes));
   Print(fmt::format("These nodes are shard {}.\n", id), {{"shard", id}});
   const auto is_up = [id](const Topology& topology) {
     const Shard* const added = topology.Find(id);
@@ -441,7 +441,7 @@ Status AddShard(DirectoryClient* directory, const std::vector<std::string>& node
   return {};
 }
 
-Status RemoveShard(DirectoryClient* directory, shard::ShardId id, bool dry_run, bool yes) {
+Status RemoveShard(DirectoryClient* directory, shards::ShardId id, bool dry_run, bool yes) {
   KIWI_ASSIGN_OR_RETURN(const Topology topology, ReadSharded(directory));
   const Shard* const shard = topology.Find(id);
   Report({{"shard", id}});
@@ -451,7 +451,7 @@ Status RemoveShard(DirectoryClient* directory, shard::ShardId id, bool dry_run, 
     PrintLine(fmt::format("Shard {} is removed already.", id));
     return {};
   }
-  if (id == shard::kFirstShard) {
+  if (id == shards::kFirstShard) {
     return {StatusCode::kInvalidArgument,
             "shard 1 keeps the list of shards, and cannot be removed"};
   }
@@ -487,7 +487,7 @@ Status RemoveShardAt(DirectoryClient* directory, const Address& raft_address, bo
 
 Status Rebalance(DirectoryClient* directory, bool dry_run) {
   KIWI_RETURN_IF_ERROR(ReadSharded(directory).status());
-  if (dry_run) return ShowPlan(directory, shard::kNoShard);
+  if (dry_run) return ShowPlan(directory, shards::kNoShard);
   KIWI_RETURN_IF_ERROR(WithAdvice(EvenOut(directory), kRunAgain));
   PrintLine("The plan is complete.");
   return {};

@@ -12,9 +12,9 @@
 #include "base/clock.h"
 #include "base/function_ref.h"
 #include "base/status.h"
+#include "cluster/shards/core/slots.h"
 #include "ctl/cluster_client.h"
 #include "ctl/shards/topology.h"
-#include "shard/core/slots.h"
 
 namespace kiwi::ctl {
 
@@ -35,7 +35,7 @@ class DirectoryClient {
 
   Result<Topology> Read();
   // Makes a shard of the nodes with these raft addresses, and returns its number.
-  Result<shard::ShardId> AddShard(std::vector<std::string> nodes);
+  Result<shards::ShardId> AddShard(std::vector<std::string> nodes);
   // Polls the topology until `reached` holds for it, and returns it. A migration may take any time, so this
   // gives up only when a shard has been down for the timeout.
   Result<Topology> Await(FunctionRef<bool(const Topology&)> reached);
@@ -58,9 +58,9 @@ class DirectoryClient {
 // --- one migration ---
 
 struct SlotMove {
-  shard::ShardId source = shard::kNoShard;
-  shard::ShardId target = shard::kNoShard;
-  shard::SlotSet slots;
+  shards::ShardId source = shards::kNoShard;
+  shards::ShardId target = shards::kNoShard;
+  shards::SlotSet slots;
 };
 
 // Returns the entries of a reply to CLUSTER GETSLOTMIGRATIONS that are exports and have not ended.
@@ -82,7 +82,7 @@ Status AddShard(DirectoryClient* directory, const std::vector<std::string>& node
                 bool dry_run);
 
 // Asks for consent, moves all slots away from a shard, and removes it. Succeeds if it was removed before.
-Status RemoveShard(DirectoryClient* directory, shard::ShardId id, bool dry_run, bool yes);
+Status RemoveShard(DirectoryClient* directory, shards::ShardId id, bool dry_run, bool yes);
 
 // Removes the shard that has a node with this raft address. Succeeds if there is none, so it can be repeated.
 Status RemoveShardAt(DirectoryClient* directory, const Address& raft_address, bool dry_run,

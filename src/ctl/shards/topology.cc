@@ -20,7 +20,7 @@ ShardNode ParseNode(const Value& map, bool tls) {
 
 Result<Shard> ParseShard(const Value& map, bool tls) {
   Shard parsed;
-  parsed.id = static_cast<shard::ShardId>(map["id"].number());
+  parsed.id = static_cast<shards::ShardId>(map["id"].number());
   parsed.name = map["name"].text;
   KIWI_ASSIGN_OR_RETURN(parsed.slots, ParseSlots(map["slots"].text));
   parsed.draining = map["draining"].number() != 0;
@@ -38,29 +38,29 @@ Result<Shard> ParseShard(const Value& map, bool tls) {
 
 }  // namespace
 
-const Shard* Topology::Find(shard::ShardId id) const {
+const Shard* Topology::Find(shards::ShardId id) const {
   const auto found = std::ranges::find(shards, id, &Shard::id);
   return found == shards.end() ? nullptr : &*found;
 }
 
-Result<shard::SlotSet> ParseSlots(std::string_view text) {
-  shard::SlotSet slots;
+Result<shards::SlotSet> ParseSlots(std::string_view text) {
+  shards::SlotSet slots;
   std::istringstream input{std::string(text)};
   while (!(input >> std::ws).eof()) {
-    shard::SlotRange range;
+    shards::SlotRange range;
     char dash = 0;
     if (!(input >> range.first >> dash >> range.last) || dash != '-' || !range.Valid()) {
       return Status(StatusCode::kInvalidArgument, "invalid slot ranges: " + std::string(text));
     }
-    slots = slots | shard::SlotSet(range);
+    slots = slots | shards::SlotSet(range);
   }
   return slots;
 }
 
-std::string DescribeSlots(const shard::SlotSet& slots) {
-  const std::vector<shard::SlotRange>& ranges = slots.ranges();
+std::string DescribeSlots(const shards::SlotSet& slots) {
+  const std::vector<shards::SlotRange>& ranges = slots.ranges();
   if (ranges.size() <= kRangesShownMax) return ranges.empty() ? "-" : slots.ToString();
-  const shard::SlotSet shown = slots & shard::SlotSet({0, ranges[kRangesShownMax - 1].last});
+  const shards::SlotSet shown = slots & shards::SlotSet({0, ranges[kRangesShownMax - 1].last});
   return shown.ToString() + " and " + std::to_string(ranges.size() - kRangesShownMax) + " more";
 }
 
@@ -72,7 +72,7 @@ Result<Topology> ParseTopology(const Value& reply, bool tls) {
   }
   topology.cluster_id = reply["cluster-id"].text;
   topology.version = reply["version"].number();
-  topology.own = static_cast<shard::ShardId>(reply["shard"].number());
+  topology.own = static_cast<shards::ShardId>(reply["shard"].number());
   topology.balancing = reply["balancing"].number() != 0;
   for (const Value& map : reply["shards"].items) {
     KIWI_ASSIGN_OR_RETURN(Shard parsed, ParseShard(map, tls));

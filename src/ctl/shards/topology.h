@@ -9,8 +9,8 @@
 
 #include "base/clock.h"
 #include "base/status.h"
+#include "cluster/shards/core/slots.h"
 #include "ctl/cluster_client.h"
-#include "shard/core/slots.h"
 
 namespace kiwi::ctl {
 
@@ -22,9 +22,9 @@ struct ShardNode {
 };
 
 struct Shard {
-  shard::ShardId id = shard::kNoShard;
+  shards::ShardId id = shards::kNoShard;
   std::string name;  // CLUSTER MYSHARDID.
-  shard::SlotSet slots;
+  shards::SlotSet slots;
   bool draining = false;
   bool ok = false;
   bool migrating = false;
@@ -33,27 +33,27 @@ struct Shard {
   int64_t bytes = 0;
   std::vector<ShardNode> nodes;
 
-  std::string Label() const { return shard::ShardName(id); }
+  std::string Label() const { return shards::ShardName(id); }
 };
 
 // The shards as one node knew them at one moment.
 struct Topology {
   std::string cluster_id;
   int64_t version = 0;
-  shard::ShardId own = shard::kNoShard;  // The shard of the node that answered.
+  shards::ShardId own = shards::kNoShard;  // The shard of the node that answered.
   bool balancing = false;
   std::vector<Shard> shards;  // Sorted by id. Empty in a cluster without shards.
 
   bool sharded() const { return !shards.empty(); }
   // Returns null if there is no such shard.
-  const Shard* Find(shard::ShardId id) const;
+  const Shard* Find(shards::ShardId id) const;
 };
 
 // Parses text such as "0-99 200-200". Returns kInvalidArgument for anything else.
-Result<shard::SlotSet> ParseSlots(std::string_view text);
+Result<shards::SlotSet> ParseSlots(std::string_view text);
 
 // Formats slots for people: a long list of ranges is cut short.
-std::string DescribeSlots(const shard::SlotSet& slots);
+std::string DescribeSlots(const shards::SlotSet& slots);
 
 // Parses a reply to SHARD STATUS. A server that cannot have shards, or does not know the command, yields a
 // topology without shards. Other errors, such as a missing permission, become kInvalidArgument.

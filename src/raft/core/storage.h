@@ -1,5 +1,5 @@
 // Interface of a durable log, as the core and the node need it.
-// tests/unit/raft/storage/storage_contract_test.cc checks the contract on each implementation.
+// tests/unit/raft/log/storage_contract_test.cc checks the contract on each implementation.
 //
 // Invariants, at every return:
 //   first_index <= last_index + 1; entries first_index..last_index are contiguous, terms never

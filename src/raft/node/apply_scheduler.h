@@ -14,9 +14,9 @@
 #include <utility>
 
 #include "base/function_ref.h"
+#include "base/metrics/histogram.h"
 #include "base/mutex.h"
 #include "base/thread.h"
-#include "metrics/histogram.h"
 #include "raft/node/checkpoint_scheduler.h"
 #include "raft/node/entry_clock.h"
 #include "raft/node/node_options.h"

@@ -6,7 +6,7 @@
 #include <deque>
 #include <map>
 
-#include "metrics/histogram.h"
+#include "base/metrics/histogram.h"
 #include "raft/core/core.h"
 #include "raft/core/message.h"
 

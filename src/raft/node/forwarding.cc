@@ -134,7 +134,7 @@ Result<std::vector<RemoteProposal*>> RemoteProposal::Decode(
     proposal->records_ = head.records;
     proposal->trace_ = head.trace;
     proposal->growth_ = head.growth;
-    proposal->priority_ = static_cast<runtime::Priority>(head.flags & kPriorityMask);
+    proposal->priority_ = static_cast<scheduler::Priority>(head.flags & kPriorityMask);
     proposal->slow_ = (head.flags & kSlow) != 0;
     proposal->bulk_ = (head.flags & kBulk) != 0;
     proposal->answer_ = answer;

@@ -71,7 +71,7 @@ class RemoteProposal final : public Proposal {
 
   std::string_view records() const override { return records_; }
   std::string_view origin_record() const override { return origin_record_; }
-  runtime::Priority priority() const override { return priority_; }
+  scheduler::Priority priority() const override { return priority_; }
   bool slow() const override { return slow_; }
   bool bulk() const override { return bulk_; }
   Term remote_term() const override { return term_; }
@@ -89,7 +89,7 @@ class RemoteProposal final : public Proposal {
   std::string_view records_;
   std::string_view trace_;
   std::string origin_record_;
-  runtime::Priority priority_ = runtime::Priority::kNormal;
+  scheduler::Priority priority_ = scheduler::Priority::kNormal;
   bool slow_ = false;
   bool bulk_ = false;
   Term term_ = 0;

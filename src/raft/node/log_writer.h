@@ -17,9 +17,9 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/metrics/histogram.h"
 #include "base/mutex.h"
 #include "base/status.h"
-#include "metrics/histogram.h"
 #include "raft/core/message.h"
 #include "raft/core/ready.h"
 #include "raft/core/storage.h"

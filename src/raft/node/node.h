@@ -22,8 +22,8 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/metrics/report.h"
 #include "base/thread.h"
-#include "metrics/report.h"
 #include "raft/node/apply_scheduler.h"
 #include "raft/node/handover.h"
 #include "raft/node/log_fetcher.h"

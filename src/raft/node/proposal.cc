@@ -17,12 +17,12 @@ void ProposalQueue::SetScheduling(bool weighted, const Weights& weights) {
 size_t ProposalQueue::NextLevel() {
   size_t next = 0;
   if (weighted_ && levels_[0].empty()) {
-    next = std::exchange(owed_, runtime::kPriorityCount);
-    if (next != runtime::kPriorityCount && !levels_[next].empty()) return next;
-    std::array<bool, runtime::kPriorityCount> waits = {};
+    next = std::exchange(owed_, scheduler::kPriorityCount);
+    if (next != scheduler::kPriorityCount && !levels_[next].empty()) return next;
+    std::array<bool, scheduler::kPriorityCount> waits = {};
     for (size_t l = 0; l < waits.size(); ++l) waits[l] = !levels_[l].empty();
     next = turns_.Pick(weights_, [&waits](size_t level) { return waits[level]; });
-    if (next != runtime::kPriorityCount) return next;
+    if (next != scheduler::kPriorityCount) return next;
   }
   next = 0;
   while (levels_[next].empty()) ++next;

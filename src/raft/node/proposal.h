@@ -9,10 +9,10 @@
 #include <vector>
 
 #include "base/mutex.h"
+#include "base/scheduler/priority.h"
+#include "base/scheduler/smooth_weights.h"
 #include "raft/core/types.h"
 #include "raft/node/entry_codec.h"
-#include "runtime/priority.h"
-#include "runtime/smooth_weights.h"
 
 namespace kiwi::raft {
 
@@ -54,7 +54,7 @@ class Proposal {
   virtual std::string_view records() const = 0;
   // Returns the kOrigin record that precedes records() in the log, if another node has forwarded them.
   virtual std::string_view origin_record() const { return {}; }
-  virtual runtime::Priority priority() const = 0;
+  virtual scheduler::Priority priority() const = 0;
   // Returns true if applying the proposal may take so long that a net loop must not do it.
   virtual bool slow() const = 0;
   // Returns true for a piece of a large value. Such a proposal waits while the log is nearly full.
@@ -93,7 +93,8 @@ struct SequencedProposal {
 // pieces of one.
 class ProposalQueue {
  public:
-  using Weights = std::array<int, runtime::kPriorityCount>;  // The critical priority has no weight.
+  using Weights =
+      std::array<int, scheduler::kPriorityCount>;  // The critical priority has no weight.
   void SetScheduling(bool weighted, const Weights& weights) KIWI_EXCLUDES(mu_);
   // Returns false if the queue is closed and has not taken the proposal.
   [[nodiscard]] bool Push(Proposal* proposal) KIWI_EXCLUDES(mu_);
@@ -130,18 +131,18 @@ class ProposalQueue {
   bool HasUrgent() const KIWI_REQUIRES(mu_);
 
   mutable Mutex mu_;
-  std::array<std::deque<Proposal*>, runtime::kPriorityCount> levels_ KIWI_GUARDED_BY(mu_);
+  std::array<std::deque<Proposal*>, scheduler::kPriorityCount> levels_ KIWI_GUARDED_BY(mu_);
   std::deque<Proposal*> bulk_ KIWI_GUARDED_BY(mu_);
   bool weighted_ KIWI_GUARDED_BY(mu_) = false;
   Weights weights_ KIWI_GUARDED_BY(mu_) = {};
-  runtime::SmoothWeights<runtime::kPriorityCount> turns_ KIWI_GUARDED_BY(mu_);
+  scheduler::SmoothWeights<scheduler::kPriorityCount> turns_ KIWI_GUARDED_BY(mu_);
   // The priority that starts the next entry, because its turn came when the last entry was full.
-  size_t owed_ KIWI_GUARDED_BY(mu_) = runtime::kPriorityCount;
+  size_t owed_ KIWI_GUARDED_BY(mu_) = scheduler::kPriorityCount;
   size_t size_ KIWI_GUARDED_BY(mu_) = 0;    // excludes bulk_
   size_t remote_ KIWI_GUARDED_BY(mu_) = 0;  // proposals of other nodes
   bool closed_ KIWI_GUARDED_BY(mu_) = false;
   // The highest priority that clients have used in the last second, and its last use in Ticks.
-  size_t urgent_level_ KIWI_GUARDED_BY(mu_) = runtime::kPriorityCount - 1;
+  size_t urgent_level_ KIWI_GUARDED_BY(mu_) = scheduler::kPriorityCount - 1;
   uint64_t urgent_at_ KIWI_GUARDED_BY(mu_) = 0;
 };
 

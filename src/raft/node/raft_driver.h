@@ -14,8 +14,8 @@
 
 #include "base/clock.h"
 #include "base/function_ref.h"
+#include "base/metrics/histogram.h"
 #include "base/mutex.h"
-#include "metrics/histogram.h"
 #include "raft/core/core.h"
 #include "raft/node/cluster_meter.h"
 #include "raft/node/entry_clock.h"

@@ -14,9 +14,9 @@
 #include <unordered_set>
 #include <vector>
 
+#include "base/fault/link_faults.h"
 #include "base/mutex.h"
 #include "base/status.h"
-#include "fault/link_faults.h"
 #include "net/connector.h"
 #include "net/loop.h"
 #include "raft/transport/calls.h"

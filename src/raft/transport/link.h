@@ -16,12 +16,12 @@
 #include "net/connection.h"
 #include "net/connector.h"
 #include "net/handshaker.h"
+#include "net/tls/store.h"
 #include "raft/core/message.h"
 #include "raft/transport/frame.h"
 #include "raft/transport/handshake.h"
 #include "raft/transport/send_queue.h"
 #include "raft/transport/transport.h"
-#include "tls/store.h"
 
 namespace kiwi::raft {
 

@@ -13,9 +13,9 @@
 #include <utility>
 
 #include "base/clock.h"
+#include "base/fault/link_faults.h"
 #include "base/mutex.h"
 #include "base/status.h"
-#include "fault/link_faults.h"
 #include "net/connection.h"
 #include "net/loop.h"
 #include "raft/core/message.h"

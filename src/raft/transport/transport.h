@@ -26,8 +26,8 @@
 #include <tuple>
 #include <vector>
 
+#include "base/fault/link_faults.h"
 #include "base/status.h"
-#include "fault/link_faults.h"
 #include "raft/core/message.h"
 
 namespace kiwi::tls {

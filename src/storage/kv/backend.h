@@ -23,8 +23,8 @@
 #include <string_view>
 #include <vector>
 
+#include "base/metrics/histogram.h"
 #include "base/status.h"
-#include "metrics/histogram.h"
 
 namespace kiwi::storage {
 

@@ -6,8 +6,8 @@
 #include <cstdint>
 
 #include "base/clock.h"
+#include "base/metrics/histogram.h"
 #include "base/mutex.h"
-#include "metrics/histogram.h"
 #include "storage/kv/backend.h"
 
 namespace kiwi::storage {

@@ -14,14 +14,14 @@
 #include <utility>
 #include <vector>
 
-#include "acl/users.h"
 #include "base/split_args.h"
+#include "clients/connection/client_registry.h"
+#include "commands/acl/users.h"
 #include "commands/core/handler_call.h"
 #include "commands/core/pubsub_view.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "config/config.h"
-#include "connection/client_registry.h"
 #include "testing/manual_clock.h"
 #include "unit/commands/harness.h"
 
@@ -42,7 +42,7 @@ class FakeSubscriptions final : public SubscriptionsView {
   size_t Count(SubscriptionKind kind) const override {
     return names[static_cast<size_t>(kind)].size();
   }
-  void WriteArrived(protocol::ReplyWriter&) override {}
+  void WriteArrived(resp::ReplyWriter&) override {}
   bool Monitor() override { return !std::exchange(monitors, true); }
 
   std::array<std::set<std::string>, kSubscriptionKinds> names;
@@ -84,7 +84,7 @@ class FakeSession final : public SessionView {
   void Reset() override { info = {.id = info.id}; }
   bool in_transaction() const override { return transaction; }
   FakeSubscriptions& subscriptions() override { return subscribed; }
-  replication::ReplicaClient& replica() override { std::abort(); }
+  replicas::ReplicaClient& replica() override { std::abort(); }
   pubsub::ClientTracking& tracking() override { std::abort(); }
 
   ClientInfo info{.id = 7, .address = "10.0.0.7:7", .local_address = "10.0.0.1:6379"};
@@ -136,7 +136,7 @@ class FakeKeyspace final : public KeyspaceView {
     const Command* const command = CommandTable::Get().Find(args);
     if (command == nullptr || !command->Is(kInternal)) return "+OK\r\n";
     std::string out;
-    protocol::ReplyWriter reply(&out, 2);
+    resp::ReplyWriter reply(&out, 2);
     const keyspace::AccessContext access{.now_ms = clock_->WallMs(), .log_index = ++log_index_};
     CallHandler(*keyspace_, *command, {.args = args, .access = access}, reply);
     return out;
@@ -187,7 +187,7 @@ class ServerCommandTest : public CommandTest {
       return "-" + CommandTable::ArityError(*command);
     }
     std::string out;
-    protocol::ReplyWriter reply(&out, session.resp_version());
+    resp::ReplyWriter reply(&out, session.resp_version());
     CallHandler(keyspace(), *command,
                 {.args = args,
                  .db = session.db(),

@@ -6,8 +6,8 @@
 #include "commands/core/blocking.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/handler_call.h"
-#include "protocol/reply_writer.h"
-#include "protocol/request_parser.h"
+#include "net/resp/reply_writer.h"
+#include "net/resp/request_parser.h"
 
 namespace kiwi::commands {
 namespace {
@@ -64,7 +64,7 @@ std::string Render(std::string_view* resp) {
 std::string CommandTest::Raw(const std::vector<std::string>& words) {
   const std::vector<std::string_view> args(words.begin(), words.end());
   std::string out;
-  protocol::ReplyWriter reply(&out, resp_version_);
+  resp::ReplyWriter reply(&out, resp_version_);
   const CommandTable& table = CommandTable::Get();
   const Command* command = table.Find(args);
   if (command == nullptr) {
@@ -114,7 +114,7 @@ bool CommandTest::AnswersNoOp(const Command& command, Args args,
                               const keyspace::AccessContext& access, std::string* out) {
   const NoOp& no_op = command.spec->no_op;
   if (no_op.answer == nullptr || (no_op.possible != nullptr && !no_op.possible(args))) return false;
-  protocol::ReplyWriter reply(out, resp_version_);
+  resp::ReplyWriter reply(out, resp_version_);
   return AnswerNoOp(keyspace_, command, {.args = args, .db = db_, .access = access}, reply);
 }
 

@@ -2,8 +2,8 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include "cluster/membership/cluster_options.h"
 #include "config/config.h"
-#include "membership/cluster_options.h"
 
 namespace kiwi::config {
 namespace {

@@ -8,9 +8,9 @@
 namespace kiwi::request {
 namespace {
 
-using runtime::BreakerState;
-using runtime::FailureKind;
-using runtime::Priority;
+using scheduler::BreakerState;
+using scheduler::FailureKind;
+using scheduler::Priority;
 constexpr int64_t kNsPerMs = 1'000'000;
 
 BreakerSettings Settings() {
@@ -34,7 +34,7 @@ class BreakerWatchTest : public ::testing::Test {
   void End(WatchedBatch& batch, BatchEnd end, int64_t at_ms) {
     watch_.End(batch, end, at_ms * kNsPerMs);
   }
-  runtime::BreakerCounts Totals(Priority level, int64_t at_ms) {
+  scheduler::BreakerCounts Totals(Priority level, int64_t at_ms) {
     watch_.Sweep(at_ms * kNsPerMs);
     return breaker_.Status(at_ms * kNsPerMs).levels[static_cast<size_t>(level)].totals;
   }
@@ -51,7 +51,7 @@ TEST_F(BreakerWatchTest, CountsOutcomesByKind) {
     BatchEnd end;
     int64_t after_ms;
     uint64_t succeeded;
-    std::array<uint64_t, runtime::kFailureKinds> failures;  // storage, timeout, queue
+    std::array<uint64_t, scheduler::kFailureKinds> failures;  // storage, timeout, queue
   };
   const std::vector<Row> table = {
       {BatchEnd::kDone, 100, 1, {0, 0, 0}},          {BatchEnd::kDone, 101, 0, {0, 1, 0}},

@@ -81,16 +81,16 @@ TEST(StageStatsTest, CountsByPriorityAndByCommand) {
   const StageDurations stages = MeasureStages(
       {.begun = At(1), .submitted = At(2), .dequeued = At(4), .completed = At(9)}, At(10));
   const StageBlock::CommandCount batch[] = {{.command_id = kGetId, .count = 15}};
-  stats.Local().Record(runtime::Priority::kHigh, stages, batch);
+  stats.Local().Record(scheduler::Priority::kHigh, stages, batch);
   std::thread([&] {
     const StageBlock::CommandCount mixed[] = {{.command_id = kGetId, .count = 1},
                                               {.command_id = kSetId, .count = 2}};
-    stats.Local().Record(runtime::Priority::kLow, stages, mixed);
+    stats.Local().Record(scheduler::Priority::kLow, stages, mixed);
   }).join();
 
   const StageStats::Totals totals = stats.Sum();
-  constexpr auto kHigh = static_cast<size_t>(runtime::Priority::kHigh);
-  constexpr auto kLow = static_cast<size_t>(runtime::Priority::kLow);
+  constexpr auto kHigh = static_cast<size_t>(scheduler::Priority::kHigh);
+  constexpr auto kLow = static_cast<size_t>(scheduler::Priority::kLow);
   constexpr auto kQueue = static_cast<size_t>(Stage::kQueue);
   constexpr auto kFsync = static_cast<size_t>(Stage::kFsync);
   EXPECT_EQ(totals.batches[kHigh][kQueue].count(), 1U);

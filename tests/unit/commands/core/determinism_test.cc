@@ -9,7 +9,7 @@
 
 #include "base/random.h"
 #include "commands/core/handler_call.h"
-#include "protocol/reply_writer.h"
+#include "net/resp/reply_writer.h"
 #include "unit/commands/harness.h"
 
 namespace kiwi::commands {
@@ -26,7 +26,7 @@ class Node {
                   const AccessContext& access, uint64_t seed) {
     const std::vector<std::string_view> args(words.begin(), words.end());
     std::string out;
-    protocol::ReplyWriter reply(&out, 3);
+    resp::ReplyWriter reply(&out, 3);
     const StripeLock lock(*keyspace_, CommandTable::Stripes(command, args),
                           command.Is(kWrite) ? LockMode::kExclusive : LockMode::kShared);
     CallHandler(*keyspace_, command, {.args = args, .db = db_index, .access = access, .seed = seed},

@@ -123,12 +123,12 @@ TEST(RestTest, DeferredPartsKeepTheirPositions) {
   std::string buffer = "before ";
   DeferredReply deferred(MayBlock::kYes);
   const auto part = [](std::string text) {
-    return [text](protocol::ReplyWriter& reply) {
+    return [text](resp::ReplyWriter& reply) {
       reply.buffer().append(text);
       return true;
     };
   };
-  protocol::ReplyWriter reply(&buffer, 2);
+  resp::ReplyWriter reply(&buffer, 2);
   deferred.Add(reply, 1, part("A"));
   buffer += " middle ";
   deferred.Add(reply, 1, part("B"));

@@ -2,7 +2,7 @@
 // the batch runner's part.
 #include <string>
 
-#include "scripting/script_call.h"
+#include "commands/scripting/script_call.h"
 #include "unit/commands/harness.h"
 
 namespace kiwi::commands {

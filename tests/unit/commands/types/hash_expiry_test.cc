@@ -5,8 +5,8 @@
 
 #include "base/random.h"
 #include "commands/core/expiry_args.h"
+#include "keyspace/rdb/format/encoding.h"
 #include "keyspace/write_checksum.h"
-#include "rdb/format/encoding.h"
 #include "unit/commands/harness.h"
 
 namespace kiwi::commands {

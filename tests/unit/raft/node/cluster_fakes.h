@@ -28,7 +28,7 @@ class Write final : public Proposal {
     AppendCommand(0, std::vector<std::string_view>{name}, &records_);
   }
   std::string_view records() const override { return records_; }
-  runtime::Priority priority() const override { return runtime::Priority::kNormal; }
+  scheduler::Priority priority() const override { return scheduler::Priority::kNormal; }
   bool slow() const override { return false; }
   void Failed(ProposalError error) override {
     error_ = error;

@@ -15,7 +15,7 @@ class ForwardedWrite final : public Proposal {
  public:
   explicit ForwardedWrite(std::string records) : records_(std::move(records)) {}
   std::string_view records() const override { return records_; }
-  runtime::Priority priority() const override { return runtime::Priority::kNormal; }
+  scheduler::Priority priority() const override { return scheduler::Priority::kNormal; }
   bool slow() const override { return false; }
   void Failed(ProposalError) override {}
   EntryTrace trace() const override { return {.id = trace_id}; }

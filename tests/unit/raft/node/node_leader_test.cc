@@ -73,7 +73,7 @@ class HeldWrite final : public Proposal {
     }
     return write_.records();
   }
-  runtime::Priority priority() const override { return write_.priority(); }
+  scheduler::Priority priority() const override { return write_.priority(); }
   bool slow() const override { return false; }
   void Failed(ProposalError error) override { write_.Failed(error); }
   int answers() const { return write_.answers; }

@@ -89,12 +89,12 @@ class HeldStorage final : public Storage {
 
 class TestProposal final : public Proposal {
  public:
-  explicit TestProposal(std::string name, runtime::Priority p = runtime::Priority::kNormal)
+  explicit TestProposal(std::string name, scheduler::Priority p = scheduler::Priority::kNormal)
       : priority_(p) {
     AppendCommand(0, std::vector<std::string_view>{name}, &records_);
   }
   std::string_view records() const override { return records_; }
-  runtime::Priority priority() const override { return priority_; }
+  scheduler::Priority priority() const override { return priority_; }
   bool slow() const override { return false; }
   void Failed(ProposalError error) override {
     error_ = error;
@@ -110,7 +110,7 @@ class TestProposal final : public Proposal {
   ProposalError error() const { return error_; }
 
  private:
-  const runtime::Priority priority_;
+  const scheduler::Priority priority_;
   std::string records_;
   std::atomic<ProposalError> error_{};
 };
@@ -290,11 +290,11 @@ TEST_P(NodeTest, UrgentWriteOvertakesThrottledWrites) {
   node->SetScheduler([](bool) {});  // the applier is busy
   ASSERT_TRUE(node->Start().ok());
   std::deque<TestProposal> others;
-  TestProposal first("first", runtime::Priority::kHigh);
-  TestProposal urgent("urgent", runtime::Priority::kHigh);
+  TestProposal first("first", scheduler::Priority::kHigh);
+  TestProposal urgent("urgent", scheduler::Priority::kHigh);
   node->Propose(&first);
   for (int i = 0; i < 100; ++i) {
-    node->Propose(&others.emplace_back(std::string(20'000, 'x'), runtime::Priority::kLow));
+    node->Propose(&others.emplace_back(std::string(20'000, 'x'), scheduler::Priority::kLow));
   }
   node->WakeLog();  // Kick would also apply entries.
   WaitUntil([&] { return node->GetStatus().entries_proposed > 0; }, "the first ones are logged");
@@ -442,7 +442,7 @@ TEST_P(NodeTest, SlowCheckpointPacesWritesByPriority) {
   WaitUntil([&] { return large.applied && node->checkpoints().AppendBudget() == 0; },
             "the first half of the headroom to be used");
 
-  TestProposal low(std::string(4000, 'l'), runtime::Priority::kLow);
+  TestProposal low(std::string(4000, 'l'), scheduler::Priority::kLow);
   TestProposal normal(std::string(4000, 'n'));
   Propose(*node, low);
   Propose(*node, normal);
@@ -501,9 +501,9 @@ TEST_P(SyncedNodeTest, AppliesOnlyDurableEntriesAndBatchesWaitingOnes) {
   Propose(*node, first);
   WaitUntil([&] { return storage_.waiting() == 1; }, "the first write is at the disk");
 
-  TestProposal low("low", runtime::Priority::kLow);
+  TestProposal low("low", scheduler::Priority::kLow);
   TestProposal normal("normal");
-  TestProposal high("high", runtime::Priority::kHigh);
+  TestProposal high("high", scheduler::Priority::kHigh);
   for (TestProposal* proposal : {&low, &normal, &high}) Propose(*node, *proposal);
   EXPECT_FALSE(first.applied) << "not durable yet";
   EXPECT_TRUE(machine_.names().empty());

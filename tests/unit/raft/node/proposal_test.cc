@@ -10,7 +10,7 @@
 namespace kiwi::raft {
 namespace {
 
-using runtime::Priority;
+using scheduler::Priority;
 
 class Named final : public Proposal {
  public:

@@ -1,0 +1,48 @@
+#include "base/fault/poison.h"
+
+#include <alloca.h>
+#include <sys/resource.h>
+#include <unistd.h>
+
+#include <csignal>
+#include <cstdio>
+#include <new>
+
+#include "base/check.h"
+
+namespace kiwi::fault {
+namespace {
+
+[[noreturn]] void Hang() {
+  for (;;) pause();
+}
+
+[[noreturn]] void Spin() {
+  for (;;) getppid();
+}
+
+[[noreturn]] void OverflowStack() {
+  for (;;) *static_cast<volatile char*>(alloca(1024)) = 0;
+}
+
+}  // namespace
+
+void RunPoison(std::span<const std::string_view> args) {
+  constexpr std::string_view kPrefix = "poison:";
+  for (const std::string_view arg : args) {
+    if (!arg.starts_with(kPrefix)) continue;
+    const rlimit no_core_dump{};
+    setrlimit(RLIMIT_CORE, &no_core_dump);
+    std::fputs("fault injected kind=poison\n", stderr);  // Bypasses KIWI_LOG.
+    const std::string_view effect = arg.substr(kPrefix.size());
+    if (effect == "hang") Hang();
+    if (effect == "spin") Spin();
+    if (effect == "kill") raise(SIGKILL);
+    if (effect == "segfault") raise(SIGSEGV);
+    if (effect == "stack-overflow") OverflowStack();
+    if (effect == "bad-alloc") throw std::bad_alloc();
+    KIWI_CHECK(effect != "failed-check", "fault.poison has planted this failure");
+  }
+}
+
+}  // namespace kiwi::fault

@@ -1,0 +1,147 @@
+// Decides when a priority level stops accepting requests because too many of them fail, and when it
+// accepts them again. Has no clock and no threads: the server passes in times and results.
+//
+// A level is closed, open or half-open, and counts its requests in a sliding window. It opens when
+// at least min_failures requests, and at least failure_percent of them, have failed. The test is
+// applied to the level's own requests, and to their sum with those of all higher levels. Opening a
+// level also opens all lower ones. Critical never opens.
+//
+// After open_ms, a level becomes half-open and admits probe_count probes. If all succeed, it closes
+// and starts a new window. If one fails, it opens again.
+#pragma once
+
+#include <array>
+#include <cstdint>
+#include <deque>
+#include <string_view>
+
+#include "base/scheduler/priority.h"
+
+namespace kiwi::scheduler {
+
+struct BreakerOptions {
+  bool enabled = true;  // false: every level is closed
+  int64_t window_ms = 10'000;
+  uint64_t min_failures = 50;
+  uint64_t failure_percent = 50;
+  int64_t open_ms = 5'000;
+  uint64_t probe_count = 5;
+};
+
+enum class BreakerState : uint8_t { kClosed, kOpen, kHalfOpen };
+std::string_view BreakerStateName(BreakerState state);
+
+enum class FailureKind : uint8_t {
+  kStorage,  // The log could not store the write.
+  kTimeout,  // no reply in time
+  kQueue,    // not executed in time
+};
+inline constexpr size_t kFailureKinds = 3;
+std::string_view FailureKindName(FailureKind kind);
+
+// Finished requests of one level.
+struct BreakerCounts {
+  uint64_t succeeded = 0;
+  std::array<uint64_t, kFailureKinds> failures = {};  // by FailureKind
+
+  uint64_t failed() const { return failures[0] + failures[1] + failures[2]; }
+  uint64_t requests() const { return succeeded + failed(); }
+  void Fail(FailureKind kind) { ++failures[static_cast<size_t>(kind)]; }
+  void Add(const BreakerCounts& other);
+};
+
+enum class BreakerCause : uint8_t {
+  kFailures,      // closed to open: too many failures in the window
+  kLevelAbove,    // to open: a level above has opened
+  kOpenTimeOver,  // open to half-open
+  kProbesPassed,  // half-open to closed
+  kProbeFailed,   // half-open to open
+  kSwitchedOff,   // to closed: the breaker was disabled
+};
+std::string_view BreakerCauseName(BreakerCause cause);
+
+struct BreakerTransition {
+  int64_t at_ms = 0;
+  Priority level = Priority::kLow;
+  BreakerState from = BreakerState::kClosed;
+  BreakerState to = BreakerState::kClosed;
+  BreakerCause cause = BreakerCause::kFailures;
+  // The counts in the window that caused the change, or 0 if the change had another cause.
+  uint64_t requests = 0;
+  uint64_t failures = 0;
+};
+
+// Not thread-safe. Times are monotonic; a time that goes backwards is clamped to the latest one.
+class CircuitBreaker {
+ public:
+  enum class Verdict : uint8_t { kAdmitted, kProbe, kRefused };
+  struct Admission {
+    Verdict verdict = Verdict::kAdmitted;
+    uint64_t probe = 0;  // for kProbe: pass it to EndProbe; never 0
+  };
+  enum class ProbeResult : uint8_t {
+    kSucceeded,
+    kFailed,
+    kProvedNothing,  // another probe may take its place
+  };
+
+  explicit CircuitBreaker(const BreakerOptions& options) : options_(options) {}
+
+  // Decides whether a request may run. Pass `may_probe` only if the caller will report its result to EndProbe.
+  Admission Admit(Priority level, bool may_probe, int64_t now_ms);
+  void Record(Priority level, const BreakerCounts& counts, int64_t now_ms);
+  // Reports the result of a probe that Admit has let through. Probes from an earlier half-open period are ignored.
+  void EndProbe(Priority level, uint64_t probe, ProbeResult result, int64_t now_ms);
+  // Opens levels and makes them half-open when the time has come. Call it a few times per second.
+  void Tick(int64_t now_ms);
+  // A new window length resets the counts.
+  void SetOptions(const BreakerOptions& options, int64_t now_ms);
+
+  const BreakerOptions& options() const { return options_; }
+  BreakerState state(Priority level) const { return levels_[Index(level)].state; }
+  // Returns how often the level has opened.
+  uint64_t opened(Priority level) const { return levels_[Index(level)].opened; }
+  const BreakerCounts& totals(Priority level) const { return levels_[Index(level)].totals; }
+  BreakerCounts InWindow(Priority level) const { return Sum(Index(level), 0); }
+  // At most kHistory changes, the latest one last.
+  const std::deque<BreakerTransition>& transitions() const { return transitions_; }
+
+  uint64_t transition_count() const { return transition_count_; }  // since the start
+
+  static constexpr size_t kHistory = 64;
+
+ private:
+  static constexpr int64_t kBuckets = 10;  // buckets per window
+  struct Bucket {
+    int64_t number = -1;
+    BreakerCounts counts;
+  };
+  struct Level {
+    BreakerState state = BreakerState::kClosed;
+    int64_t open_until_ms = 0;
+    int64_t count_from = 0;  // first bucket after the level last closed
+    uint64_t probe = 0;      // number of the current half-open period
+    uint64_t probes_out = 0;
+    uint64_t probes_passed = 0;
+    uint64_t opened = 0;
+    BreakerCounts totals;
+    std::array<Bucket, kBuckets> window;
+  };
+
+  static size_t Index(Priority level) { return static_cast<size_t>(level); }
+  int64_t BucketNumber() const;
+  BreakerCounts Sum(size_t level, int64_t first_bucket) const;
+  bool ExceedsThreshold(const BreakerCounts& counts) const;
+  void Evaluate();
+  void Open(size_t level, BreakerCause cause, const BreakerCounts& window);
+  void Change(size_t level, BreakerState to, BreakerCause cause, const BreakerCounts& window);
+
+  BreakerOptions options_;
+  int64_t now_ms_ = 0;
+  uint64_t next_probe_ = 1;
+  std::array<Level, kPriorityCount> levels_;  // Critical has counts, but never opens.
+  std::deque<BreakerTransition> transitions_;
+  uint64_t transition_count_ = 0;
+};
+
+}  // namespace kiwi::scheduler

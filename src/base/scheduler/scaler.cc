@@ -1,0 +1,220 @@
+#include "base/scheduler/scaler.h"
+
+#include <algorithm>
+#include <array>
+
+namespace kiwi::scheduler {
+
+// --- one pool ---
+
+namespace {
+
+// A growth also succeeds if it lowers the load by this fraction, because the same work is then done with less waiting.
+constexpr double kLoadRelief = 0.25;
+constexpr int kMaxPatience = 16;
+
+}  // namespace
+
+std::string_view ResizeCauseName(ResizeCause cause) {
+  constexpr std::array<std::string_view, 4> kNames = {"bounds", "high-pressure", "low-pressure",
+                                                      "failed-growth"};
+  return kNames[static_cast<size_t>(cause)];
+}
+
+bool PoolScaler::WantsToGrow(const PoolInput& in) const {
+  if (in.pressure != Pressure::kHigh || evaluating_ || in.threads >= options_.max) return false;
+  const int64_t since = high_since_ms_ < 0 ? in.now_ms : high_since_ms_;
+  return in.now_ms >= cooldown_until_ms_ && in.now_ms - since >= options_.grow_sustain_ms;
+}
+
+int PoolScaler::Evaluate(const PoolInput& in) {
+  Track(in);
+  const int bounded = std::clamp(in.threads, options_.min, options_.max);
+  if (bounded != in.threads) {
+    evaluating_ = false;
+    return Change(in, bounded, ResizeCause::kBounds);
+  }
+  if (evaluating_) return EvaluateGrowth(in);
+  if (in.may_grow && WantsToGrow(in)) return Grow(in);
+  return MaybeShrink(in);
+}
+
+void PoolScaler::Track(const PoolInput& in) {
+  const bool may_grow = in.may_grow && !evaluating_ && in.threads < options_.max;
+  if (in.pressure != Pressure::kHigh || !may_grow || in.now_ms < cooldown_until_ms_ ||
+      calm_at_ms_ < 0) {
+    calm_at_ms_ = in.now_ms;
+  }
+  if (in.pressure != Pressure::kHigh) high_since_ms_ = -1;
+  if (!in.may_shrink) low_since_ms_ = -1;
+  if (in.pressure == Pressure::kHigh && high_since_ms_ < 0) {
+    high_since_ms_ = in.now_ms;
+    if (!evaluating_) mark_ = {in.now_ms, in.commands_done};
+  }
+  if (in.may_shrink && low_since_ms_ < 0) low_since_ms_ = in.now_ms;
+  // No growth has undone the last shrink, so the next shrink needs only the normal waiting time.
+  if (last_shrink_ms_ >= 0 && in.now_ms - last_shrink_ms_ > ReversalWindowMs()) {
+    last_shrink_ms_ = -1;
+    shrink_patience_ = 1;
+  }
+}
+
+double PoolScaler::ThroughputSinceMark(const PoolInput& in) const {
+  if (mark_.at_ms < 0 || in.now_ms <= mark_.at_ms) return 0;
+  return static_cast<double>(in.commands_done - mark_.commands) * 1000.0 /
+         static_cast<double>(in.now_ms - mark_.at_ms);
+}
+
+int64_t PoolScaler::ReversalWindowMs() const { return 2 * options_.shrink_sustain_ms; }
+
+int PoolScaler::Grow(const PoolInput& in) {
+  if (last_shrink_ms_ >= 0) {
+    shrink_patience_ = std::min(2 * shrink_patience_, kMaxPatience);
+    last_shrink_ms_ = -1;
+  }
+  evaluating_ = true;
+  load_before_ = in.load;
+  return Change(in, std::min(options_.max, in.threads + options_.grow_by),
+                ResizeCause::kHighPressure);
+}
+
+int PoolScaler::EvaluateGrowth(const PoolInput& in) {
+  ResizeRecord& growth = history_.back();
+  if (in.now_ms - growth.at_ms < options_.evaluate_after_ms) return in.threads;
+  evaluating_ = false;
+  growth.throughput_after = ThroughputSinceMark(in);
+  const double gain = options_.min_gain;
+  const bool faster = growth.throughput_after > 0 &&
+                      growth.throughput_after >= growth.throughput_before * (1 + gain);
+  const bool slower = growth.throughput_after < growth.throughput_before * (1 - gain);
+  // If the load has dropped meanwhile, the growth gets the benefit of the doubt.
+  const bool relieved = in.pressure == Pressure::kLow ||
+                        (!slower && (in.load < 1 || in.load <= load_before_ * (1 - kLoadRelief)));
+  if (faster || relieved) {
+    next_cooldown_ms_ = 0;
+    return in.threads;
+  }
+  next_cooldown_ms_ = next_cooldown_ms_ == 0
+                          ? options_.cooldown_ms
+                          : std::min(2 * next_cooldown_ms_, options_.cooldown_max_ms);
+  cooldown_until_ms_ = in.now_ms + next_cooldown_ms_;
+  const int back = std::clamp(growth.from, options_.min, options_.max);
+  return back < in.threads ? Change(in, back, ResizeCause::kFailedGrowth) : in.threads;
+}
+
+int PoolScaler::MaybeShrink(const PoolInput& in) {
+  const bool low_long_enough =
+      low_since_ms_ >= 0 &&
+      in.now_ms - low_since_ms_ >= shrink_patience_ * options_.shrink_sustain_ms;
+  if (!low_long_enough || in.threads <= options_.min) return in.threads;
+  last_shrink_ms_ = in.now_ms;
+  return Change(in, std::max(options_.min, in.threads - options_.shrink_by),
+                ResizeCause::kLowPressure);
+}
+
+int PoolScaler::Change(const PoolInput& in, int to, ResizeCause cause) {
+  low_since_ms_ = -1;
+  if (to > in.threads) ++totals_.grown;
+  if (to < in.threads) ++totals_.shrunk;
+  if (cause == ResizeCause::kFailedGrowth) ++totals_.failed_growths;
+  const bool growth = cause == ResizeCause::kHighPressure;
+  history_.push_back({.at_ms = in.now_ms,
+                      .from = in.threads,
+                      .to = to,
+                      .cause = cause,
+                      .throughput_before = ThroughputSinceMark(in),
+                      .reaction_ms = growth ? in.now_ms - calm_at_ms_ : 0});
+  if (history_.size() > kHistory) history_.pop_front();
+  mark_ = {in.now_ms, in.commands_done};
+  return to;
+}
+
+// --- both pools ---
+
+namespace {
+
+// The rate of backpressure events is measured over a second, so that one event in a short interval does not inflate it.
+constexpr int64_t kEventWindowMs = 1000;
+
+// Weight of the latest observation in the average delay.
+constexpr double kDelayWeight = 1.0 / 16;
+
+Pressure PressureOf(double load, bool all_low) {
+  if (load >= 1) return Pressure::kHigh;
+  return all_low ? Pressure::kLow : Pressure::kBetween;
+}
+
+double Ratio(double value, double threshold) { return threshold > 0 ? value / threshold : 0; }
+
+}  // namespace
+
+Scaler::Scaler(const ScalerOptions& options)
+    : options_(options), network_(options.network), storage_(options.storage) {}
+
+void Scaler::SetOptions(const ScalerOptions& options) {
+  options_ = options;
+  network_.SetOptions(options.network);
+  storage_.SetOptions(options.storage);
+}
+
+bool Scaler::BackpressurePauses(const Observation& o) {
+  backpressure_.push_back({o.now_ms, o.backpressure_events});
+  while (o.now_ms - backpressure_.front().at_ms > kEventWindowMs) backpressure_.pop_front();
+  const uint64_t events = o.backpressure_events - backpressure_.front().events;
+  if (static_cast<double>(events) * 1000 / kEventWindowMs > options_.backpressure_rate_max) {
+    pause_until_ms_ = o.now_ms + options_.backpressure_pause_ms;
+  }
+  return o.now_ms < pause_until_ms_;
+}
+
+PoolInput Scaler::NetworkInput(const Observation& o) {
+  const double queued = static_cast<double>(o.network_queued);
+  const auto high_us = static_cast<double>(options_.loop_delay_high_us);
+  const double queue_load = Ratio(queued, options_.network_queue_high);
+  PoolInput in;
+  in.now_ms = o.now_ms;
+  in.threads = o.network_threads;
+  in.commands_done = o.commands_done;
+  in.load = std::max(queue_load, Ratio(static_cast<double>(o.loop_delay_sum_us), high_us));
+  in.pressure = PressureOf(
+      std::max(queue_load, Ratio(static_cast<double>(o.loop_delay_us), high_us)),
+      queued <= options_.network_queue_low && o.loop_delay_sum_us <= options_.loop_delay_low_us);
+  // Cap the delay, because an iteration that another process has preempted is long but says little about the load.
+  const double delay_sum_us =
+      std::min(static_cast<double>(o.loop_delay_sum_us), high_us * o.network_threads);
+  average_delay_sum_us_ += (delay_sum_us - average_delay_sum_us_) * kDelayWeight;
+  in.may_shrink = queued <= options_.network_queue_low &&
+                  average_delay_sum_us_ <= static_cast<double>(options_.loop_delay_low_us) *
+                                               std::max(1, o.network_threads - 1);
+  return in;
+}
+
+PoolInput Scaler::StorageInput(const Observation& o) const {
+  const double queued = static_cast<double>(o.storage_queued);
+  const auto response = static_cast<double>(o.response_us);
+  PoolInput in;
+  in.now_ms = o.now_ms;
+  in.threads = o.storage_threads;
+  in.commands_done = o.commands_done;
+  in.load = std::max(Ratio(queued, options_.storage_queue_high),
+                     Ratio(response, static_cast<double>(options_.response_high_us)));
+  in.pressure = PressureOf(
+      in.load, queued <= options_.storage_queue_low && o.response_us <= options_.response_low_us);
+  in.may_shrink = in.pressure == Pressure::kLow;
+  return in;
+}
+
+ScalerDecision Scaler::Evaluate(const Observation& o) {
+  const PoolInput storage = StorageInput(o);
+  PoolInput network = NetworkInput(o);
+  ScalerDecision decision;
+  decision.backpressure_pause = BackpressurePauses(o);
+  decision.storage_first = o.response_us >= options_.response_high_us ||
+                           storage_.WantsToGrow(storage) || storage_.evaluating();
+  network.may_grow = !decision.backpressure_pause && !decision.storage_first;
+  decision.storage_threads = storage_.Evaluate(storage);
+  decision.network_threads = network_.Evaluate(network);
+  return decision;
+}
+
+}  // namespace kiwi::scheduler

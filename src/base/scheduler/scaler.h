@@ -1,0 +1,202 @@
+// Two scalers decide the sizes of the thread pools. Neither has a clock or a thread: times are part
+// of the observations, and the caller resizes the pools.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <string_view>
+
+namespace kiwi::scheduler {
+
+// --- one pool ---
+//
+// PoolScaler handles one pool. The pool grows while its load is high, and shrinks after its load
+// has been low for a while. The scaler learns from the results:
+//  - A growth has failed if it neither raised the throughput, nor lowered the load at the same
+//    throughput. It is reverted, and the pool may not grow for a time that doubles with each
+//    failure, because more threads do not make a disk faster. The baseline throughput is
+//    measured only under high load, so that a rising load does not count as a gain.
+//  - If the pool has to grow again soon after it shrank, the next shrink waits twice as long.
+
+struct PoolScalerOptions {
+  int min = 1;
+  int max = 8;
+  int grow_by = 1;
+  int shrink_by = 1;
+  // Time of high load before the pool grows. The throughput for comparison is measured during this
+  // time.
+  int64_t grow_sustain_ms = 50;
+  int64_t shrink_sustain_ms = 2000;  // time of low load before it shrinks, and between two shrinks
+  // Time from a growth until its effect is evaluated. The pool does not grow again meanwhile.
+  int64_t evaluate_after_ms = 300;
+  double min_gain = 0.03;        // relative gain in throughput that a growth must bring
+  int64_t cooldown_ms = 10'000;  // after a failed growth; doubles up to cooldown_max_ms
+  int64_t cooldown_max_ms = 160'000;
+};
+
+enum class Pressure : uint8_t { kLow, kBetween, kHigh };
+
+struct PoolInput {
+  int64_t now_ms = 0;
+  int threads = 0;  // current number
+  Pressure pressure = Pressure::kBetween;
+  double load = 0;             // Relative load; 1 is the threshold for growing.
+  uint64_t commands_done = 0;  // total
+  bool may_grow = true;        // false: backpressure, or the other pool must grow first
+  bool may_shrink = false;     // the load is low enough for fewer threads
+};
+
+enum class ResizeCause : uint8_t { kBounds, kHighPressure, kLowPressure, kFailedGrowth };
+std::string_view ResizeCauseName(ResizeCause cause);
+
+// One change of a pool's size, and its result.
+struct ResizeRecord {
+  int64_t at_ms = 0;
+  int from = 0;
+  int to = 0;
+  ResizeCause cause = ResizeCause::kBounds;
+  double throughput_before = 0;  // commands per second
+  double throughput_after = -1;  // -1: not evaluated (yet, or because of another change)
+  // For a growth, an upper bound of the scaler's reaction time: the time since the last observation at which growing
+  // was not needed or not allowed.
+  int64_t reaction_ms = 0;
+};
+
+struct ResizeTotals {
+  uint64_t grown = 0;
+  uint64_t shrunk = 0;
+  uint64_t failed_growths = 0;  // reverted growths, which also count in `shrunk`
+};
+
+// Not thread-safe.
+class PoolScaler {
+ public:
+  explicit PoolScaler(const PoolScalerOptions& options) : options_(options) {}
+
+  // Returns the size that the pool should have.
+  int Evaluate(const PoolInput& in);
+  // True between a growth and its evaluation.
+  bool evaluating() const { return evaluating_; }
+  bool WantsToGrow(const PoolInput& in) const;
+  int64_t cooldown_until_ms() const { return cooldown_until_ms_; }
+  // At most kHistory changes, the latest one last.
+  const std::deque<ResizeRecord>& history() const { return history_; }
+  const ResizeTotals& totals() const { return totals_; }
+  void SetOptions(const PoolScalerOptions& options) { options_ = options; }
+
+  static constexpr size_t kHistory = 64;
+
+ private:
+  // Start of a throughput measurement.
+  struct Mark {
+    int64_t at_ms = -1;
+    uint64_t commands = 0;
+  };
+  int Change(const PoolInput& in, int to, ResizeCause cause);
+  int Grow(const PoolInput& in);
+  int EvaluateGrowth(const PoolInput& in);
+  int MaybeShrink(const PoolInput& in);
+  void Track(const PoolInput& in);
+  double ThroughputSinceMark(const PoolInput& in) const;
+  // Returns the time after a shrink within which a growth counts as undoing that shrink.
+  int64_t ReversalWindowMs() const;
+
+  PoolScalerOptions options_;
+  int64_t high_since_ms_ = -1;  // -1: not high
+  int64_t calm_at_ms_ = -1;     // last observation at which no growth was pending
+  int64_t low_since_ms_ = -1;
+  Mark mark_;  // the last resize, or the start of high load
+  bool evaluating_ = false;
+  double load_before_ = 0;
+  int64_t last_shrink_ms_ = -1;
+  int shrink_patience_ = 1;  // factor for shrink_sustain_ms
+  int64_t cooldown_until_ms_ = 0;
+  int64_t next_cooldown_ms_ = 0;
+  std::deque<ResizeRecord> history_;
+  ResizeTotals totals_;
+};
+
+// --- both pools ---
+//
+// Scaler combines the network pool and the storage pool. The network pool does not grow while the
+// storage pool is too slow, needs to grow, or has a growth under evaluation, because more loops
+// would only lengthen its queue. Nor does it grow while backpressure events are frequent.
+
+struct ScalerOptions {
+  // Interval between two evaluations. With a grow_sustain_ms of 50, a pool reacts within 100 ms.
+  int64_t interval_ms = 25;
+  PoolScalerOptions network = {.min = 1, .max = 4};
+  PoolScalerOptions storage = {.min = 1, .max = 8};
+
+  // The network pool has two signals: the number of parsed commands that wait for the channel, and
+  // the delay of one loop iteration. The load is high if either is high, and low if both are low.
+  // To evaluate a growth, the signals are summed over all loops, because per-loop values fall with every growth.
+  // The pool may shrink if the same total delay, spread over fewer loops, would still be low.
+  double network_queue_high = 256;
+  double network_queue_low = 16;
+  int64_t loop_delay_high_us = 2000;
+  int64_t loop_delay_low_us = 1500;
+
+  // Storage pool: number of queued tasks, and time from taking a task to its end.
+  double storage_queue_high = 64;
+  double storage_queue_low = 4;
+  int64_t response_high_us = 20'000;
+  int64_t response_low_us = 5000;
+
+  // Backpressure events per second above which the network pool does not grow, and how long the
+  // pause lasts after the rate has dropped.
+  double backpressure_rate_max = 10;
+  int64_t backpressure_pause_ms = 2000;
+};
+
+struct Observation {
+  int64_t now_ms = 0;  // monotonic
+  int network_threads = 0;
+  size_t network_queued = 0;
+  int64_t loop_delay_us = 0;      // slowest loop
+  int64_t loop_delay_sum_us = 0;  // sum over all loops
+  int storage_threads = 0;
+  size_t storage_queued = 0;
+  int64_t response_us = 0;
+  // Totals since the start.
+  uint64_t backpressure_events = 0;
+  uint64_t commands_done = 0;
+};
+
+struct ScalerDecision {
+  int network_threads = 0;
+  int storage_threads = 0;
+  bool backpressure_pause = false;  // Backpressure keeps the network pool from growing.
+  bool storage_first = false;
+};
+
+// Not thread-safe.
+class Scaler {
+ public:
+  explicit Scaler(const ScalerOptions& options);
+
+  ScalerDecision Evaluate(const Observation& o);
+
+  const PoolScaler& network() const { return network_; }
+  const PoolScaler& storage() const { return storage_; }
+  void SetOptions(const ScalerOptions& options);
+
+ private:
+  struct Sample {
+    int64_t at_ms;
+    uint64_t events;
+  };
+  bool BackpressurePauses(const Observation& o);
+  PoolInput NetworkInput(const Observation& o);
+  PoolInput StorageInput(const Observation& o) const;
+
+  ScalerOptions options_;
+  PoolScaler network_;
+  PoolScaler storage_;
+  std::deque<Sample> backpressure_;  // events of the last second
+  int64_t pause_until_ms_ = 0;
+  double average_delay_sum_us_ = 0;
+};
+
+}  // namespace kiwi::scheduler

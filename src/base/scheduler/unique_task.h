@@ -1,0 +1,34 @@
+// Runs a function through the priority channel, and merges repeated requests into one run.
+#pragma once
+
+#include <atomic>
+#include <functional>
+
+#include "base/scheduler/priority_channel.h"
+
+namespace kiwi::scheduler {
+
+// The class is thread-safe.
+class UniqueTask final : public Task {
+ public:
+  // The collaborators must outlive every call.
+  UniqueTask(PriorityChannel* channel, Priority priority, Affinity affinity,
+             std::function<void(UniqueTask&)> body);
+
+  // Queues the task and returns true. Returns false if the task has not been rearmed since it was
+  // last queued.
+  bool Schedule();
+  // Lets Schedule queue the task again. The body must call it once: at its start if no request may
+  // be lost, or at its end if runs must not overlap.
+  void Rearm() { scheduled_.store(false); }
+  void Run() override { body_(*this); }
+
+ private:
+  PriorityChannel* const channel_;
+  const Priority priority_;
+  const Affinity affinity_;
+  const std::function<void(UniqueTask&)> body_;
+  std::atomic<bool> scheduled_{false};
+};
+
+}  // namespace kiwi::scheduler

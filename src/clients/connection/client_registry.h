@@ -1,0 +1,221 @@
+// Lists the client connections of all loops, for CLIENT LIST, and closes them from any thread.
+//
+// Each session publishes its state in a ClientRecord, with a few relaxed stores per batch. Readers
+// use the records directly, so no loop is woken.
+#pragma once
+
+#include <algorithm>
+#include <array>
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <unordered_map>
+#include <vector>
+
+#include "base/function_ref.h"
+#include "base/metrics/report.h"
+#include "base/mutex.h"
+#include "base/strangers.h"
+#include "commands/core/client_info.h"
+#include "commands/core/pubsub_view.h"
+
+namespace kiwi::connection {
+
+class PushQueue;
+
+struct ClientEndpoint {
+  std::string address;
+  std::string local_address;
+  int fd = -1;
+  bool unix_socket = false;
+  bool tls = false;
+  int64_t created_ms = 0;  // On the caller's clock, like all times in this file.
+  PeerSource source = 0;
+  // The users that the client's certificate names (tls-auth-clients-user).
+  std::vector<std::string> certificate_users = {};
+};
+
+class ClientRecord {
+ public:
+  enum Flag : uint32_t {
+    kCloseAfterReply = 1u << 0,
+    kCloseSoon = 1u << 1,
+    kTransactionDirty = 1u << 2,
+    kNoEvict = 1u << 3,
+    kBlocked = 1u << 4,
+    kWaits = 1u << 5,      // The command waits, and CLIENT UNBLOCK may end the wait.
+    kUnblocked = 1u << 6,  // CLIENT UNBLOCK has ended the wait.
+    kUnblockedByError = 1u << 7,
+    kNoTouch = 1u << 8,
+    kMonitor = 1u << 9,
+    kTracking = 1u << 10,
+    kTracksPrefixes = 1u << 11,
+    kRedirectBroken = 1u << 12,
+    kReplica = 1u << 13,
+    kSynchronized = 1u << 14,       // The replica has the data, or is receiving them.
+    kUnconfirmedAccess = 1u << 15,  // The client may get messages, but its login is unconfirmed.
+    kFollowsRedirects = 1u << 16,
+    kReadOnly = 1u << 17,  // The client has sent READONLY.
+  };
+
+  ClientRecord(uint64_t id, ClientEndpoint endpoint);
+
+  const uint64_t id;
+  const ClientEndpoint endpoint;
+
+  // Written by the thread that owns the session, and read by any thread, in relaxed order.
+  std::atomic<int64_t> active_ms;     // When the client last sent something.
+  std::atomic<int> last_command{-1};  // The command's id in CommandTable.
+  std::atomic<int> db{0};
+  std::atomic<int> resp_version{2};
+  std::atomic<int> priority{static_cast<int>(commands::ClientPriority::kNormal)};
+  std::atomic<int> queued_commands{-1};  // -1 outside MULTI.
+  std::atomic<uint32_t> flags{0};
+  std::atomic<size_t> watched_keys{0};
+  std::atomic<uint64_t> acknowledged{0};       // The stream offset that a replica has acknowledged.
+  std::atomic<int64_t> tracking_redirect{-1};  // The reply of CLIENT GETREDIR.
+  std::array<std::atomic<size_t>, commands::kSubscriptionKinds> subscriptions{};  // By kind.
+  std::atomic<size_t> subscription_bytes{0};
+  std::atomic<size_t> query_bytes{0};  // Input that follows the batch in flight.
+  std::atomic<size_t> query_free_bytes{0};
+  std::atomic<size_t> argument_bytes{0};  // Input of the batch in flight.
+  std::atomic<size_t> queued_bytes{0};
+  std::atomic<size_t> reply_buffer_bytes{0};
+  std::atomic<size_t> reply_buffer_peak{0};
+  std::atomic<size_t> unsent_bytes{0};
+  std::atomic<uint64_t> input_bytes{0};
+  std::atomic<uint64_t> output_bytes{0};
+  std::atomic<uint64_t> commands_run{0};
+
+  // Adds to one of the totals above. Each has one writer at a time.
+  static void Count(std::atomic<uint64_t>& total, uint64_t amount) {
+    total.store(total.load(std::memory_order_relaxed) + amount, std::memory_order_relaxed);
+  }
+  size_t MemoryBytes() const;
+
+  void SetFlag(Flag flag, bool on) {
+    if (on) {
+      flags.fetch_or(flag, std::memory_order_relaxed);
+    } else {
+      flags.fetch_and(~uint32_t{flag}, std::memory_order_relaxed);
+    }
+  }
+  bool Has(Flag flag) const { return (flags.load(std::memory_order_relaxed) & flag) != 0; }
+  // Returns true if the connection is about to be closed, for example by CLIENT KILL.
+  bool killed() const { return Has(kCloseSoon); }
+  bool unblocked() const { return Has(kUnblocked); }
+  // Clears the flags that CLIENT UNBLOCK has set. Returns true if it asked for an error reply.
+  bool TakeUnblocked() {
+    const bool by_error = Has(kUnblockedByError);
+    SetFlag(kUnblocked, false);
+    SetFlag(kUnblockedByError, false);
+    return by_error;
+  }
+  bool subscribed() const {
+    return std::any_of(subscriptions.begin(), subscriptions.end(), [](const auto& count) {
+      return count.load(std::memory_order_relaxed) != 0;
+    });
+  }
+  // Returns true if the client gets data without asking, and so would not notice that this node has
+  // stopped serving.
+  bool listens() const { return subscribed() || Has(kTracking) || Has(kReplica); }
+
+  void SetName(std::string_view name) KIWI_EXCLUDES(mu_);
+  void SetUser(std::string_view user) KIWI_EXCLUDES(mu_);
+  void SetLibraryName(std::string_view name) KIWI_EXCLUDES(mu_);
+  void SetLibraryVersion(std::string_view version) KIWI_EXCLUDES(mu_);
+  std::string name() const KIWI_EXCLUDES(mu_);
+  // The queue through which other threads send messages to the client. Null if it expects none.
+  void SetPushQueue(std::shared_ptr<PushQueue> queue) KIWI_EXCLUDES(mu_);
+  std::shared_ptr<PushQueue> push_queue() const KIWI_EXCLUDES(mu_);
+
+  commands::ClientInfo Describe(int64_t now_ms) const KIWI_EXCLUDES(mu_);
+
+ private:
+  mutable Mutex mu_;
+  std::string name_ KIWI_GUARDED_BY(mu_);
+  std::string user_ KIWI_GUARDED_BY(mu_);
+  std::string library_name_ KIWI_GUARDED_BY(mu_);
+  std::string library_version_ KIWI_GUARDED_BY(mu_);
+  std::shared_ptr<PushQueue> push_queue_ KIWI_GUARDED_BY(mu_);
+};
+
+// The class is thread-safe.
+class ClientRegistry {
+ public:
+  // Asks the connection's loop to close it. Called under a lock of the registry while the record is
+  // still registered, so it must only post to the loop and must not call the registry.
+  using CloseFn = std::function<void(uint64_t id)>;
+
+  // Registers a client. Ids ascend from 1 and are never reused.
+  std::shared_ptr<ClientRecord> Add(ClientEndpoint endpoint, CloseFn close);
+  // Unregisters a client. Its CloseFn is not called afterwards.
+  void Remove(uint64_t id);
+
+  std::shared_ptr<ClientRecord> Find(uint64_t id) const;  // Returns null if there is none.
+
+  // Returns the number of clients. Like List, it omits those that are being closed.
+  size_t count() const { return count_.load(std::memory_order_relaxed); }
+  // Returns the matching clients, sorted by id.
+  std::vector<commands::ClientInfo> List(const commands::ClientFilter& filter,
+                                         int64_t now_ms) const;
+  // Closes the matching clients and returns their number. `self_id` is counted but not closed,
+  // because its session closes after the reply.
+  size_t Kill(const commands::ClientFilter& filter, uint64_t self_id, int64_t now_ms);
+  // Closes the connections of a user, except those for which `spared` returns true.
+  void CloseUser(const std::string& user,
+                 FunctionRef<bool(uint64_t id, const ClientRecord&)> spared, int64_t now_ms);
+  // Closes the connections that `matches` accepts, and returns their number. `matches` runs under a
+  // lock of the registry.
+  size_t CloseIf(FunctionRef<bool(const ClientRecord&)> matches);
+  // Closes the largest clients until the others hold at most `limit_bytes` together, and returns
+  // their number. Replicas and clients with CLIENT NO-EVICT are neither counted nor closed.
+  size_t EvictAbove(uint64_t limit_bytes);
+  // Flags the client's wait as ended. Returns false if there is no such client, or it does not
+  // wait.
+  bool Unblock(uint64_t id, bool by_error);
+  void ForEach(const std::function<void(ClientRecord&)>& visit) const;
+
+  void AddStats(metrics::Report& out) KIWI_EXCLUDES(sums_mu_);
+
+ private:
+  // Totals and maxima over all clients.
+  struct Sums {
+    uint64_t blocked = 0;
+    uint64_t tracking = 0;
+    uint64_t subscribed = 0;
+    uint64_t watching = 0;
+    uint64_t query_bytes_max = 0;
+    uint64_t output_bytes_max = 0;
+    uint64_t normal_bytes = 0;
+    uint64_t replica_bytes = 0;
+  };
+  Sums RecentSums() KIWI_EXCLUDES(sums_mu_);
+
+  struct Entry {
+    std::shared_ptr<ClientRecord> record;
+    CloseFn close;
+  };
+  // Striped by id, so that loops rarely contend when clients connect.
+  static constexpr size_t kStripes = 16;
+  struct Stripe {
+    mutable Mutex mu;
+    std::unordered_map<uint64_t, Entry> entries KIWI_GUARDED_BY(mu);
+  };
+  void Close(uint64_t id, Entry& entry);
+  Stripe& StripeOf(uint64_t id) { return stripes_[id % kStripes]; }
+  const Stripe& StripeOf(uint64_t id) const { return stripes_[id % kStripes]; }
+
+  std::atomic<uint64_t> next_id_{1};
+  std::atomic<size_t> count_{0};
+  std::array<Stripe, kStripes> stripes_;
+
+  Mutex sums_mu_;
+  Sums sums_ KIWI_GUARDED_BY(sums_mu_);
+  int64_t summed_ns_ KIWI_GUARDED_BY(sums_mu_) = 0;
+};
+
+}  // namespace kiwi::connection

@@ -1,0 +1,170 @@
+#include "clients/connection/client_settings.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+namespace kiwi::connection {
+
+using scheduler::Priority;
+
+namespace {
+
+std::optional<Priority> PriorityNamed(std::string_view name) {
+  if (name == "high") return Priority::kHigh;
+  if (name == "normal") return Priority::kNormal;
+  if (name == "low") return Priority::kLow;
+  return std::nullopt;
+}
+
+void ToPriority(const config::Value& value, Priority* priority) {
+  *priority = PriorityNamed(value.text).value_or(Priority::kNormal);
+}
+
+}  // namespace
+
+ClientSettings::ClientSettings(DebugAccess debug_access) : debug_access_(debug_access) {
+  const auto commands = static_cast<size_t>(commands::CommandTable::Get().id_count());
+  for (PriorityTable& table : default_priorities_) {
+    table = PriorityTable(commands);
+    for (auto& priority : table) priority = Priority::kNormal;
+  }
+}
+
+void ClientSettings::AtomicOutputLimit::Set(const OutputLimit& limit) {
+  hard_bytes = limit.hard_bytes;
+  soft_bytes = limit.soft_bytes;
+  soft_seconds = limit.soft_seconds;
+}
+
+void ClientSettings::SetOutputLimits(const OutputLimit& normal, const OutputLimit& pubsub,
+                                     const OutputLimit& replica) {
+  normal_output_.Set(normal);
+  pubsub_output_.Set(pubsub);
+  replica_output_.Set(replica);
+}
+
+void ClientSettings::SetOptions(const ClientOptions& options) {
+  timeout_ms_ = options.timeout_s * 1000;
+  query_buffer_limit_ = options.query_buffer_limit;
+  SetOutputLimits(options.output_limits.normal, options.output_limits.pubsub,
+                  options.output_limits.replica);
+  reply_backlog_bytes_ = options.reply_backlog_bytes;
+  reports_unknown_ = options.reports_unknown;
+  commands::ReadConsistency reads = options.reads;
+  if (reads.level != commands::ReadLevel::kBounded) reads.max_staleness_ms = 0;
+  default_consistency_ = reads;
+}
+
+void ClientSettings::SetDefaultPriorities(const PriorityOptions& options) {
+  const auto fill = [&](PriorityTable& table, Priority rest, Priority highest) {
+    for (auto& priority : table) priority = rest;
+    const auto set = [&](const std::vector<std::string>& names, Priority priority) {
+      for (const std::string& name : names) {
+        const auto* command = commands::CommandTable::Get().FindByName(name);
+        if (command == nullptr) continue;  // CONFIG SET rejects unknown names.
+        table[static_cast<size_t>(command->id)] = std::max(priority, highest);
+        for (const auto& subcommand : command->subcommands) {
+          table[static_cast<size_t>(subcommand.id)] = std::max(priority, highest);
+        }
+      }
+    };
+    set(options.high_commands, Priority::kHigh);
+    set(options.low_commands, Priority::kLow);
+  };
+  fill(default_priorities_[0], options.others, Priority::kHigh);
+  for (size_t level = 0; level < scheduler::kPriorityCount; ++level) {
+    fill(default_priorities_[1 + level], static_cast<Priority>(level),
+         static_cast<Priority>(level));
+  }
+  MutexLock lock(mu_);
+  user_priorities_.clear();
+  for (size_t i = 0; i + 1 < options.users.size(); i += 2)
+    user_priorities_[options.users[i]] =
+        PriorityNamed(options.users[i + 1]).value_or(Priority::kNormal);
+}
+
+size_t ClientSettings::PriorityTableOf(std::string_view user) const {
+  MutexLock lock(mu_);
+  const auto it = user_priorities_.find(user);
+  return it == user_priorities_.end() ? 0 : 1 + static_cast<size_t>(it->second);
+}
+
+config::Rows ClientRows(ClientOptions& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Int("network.timeout", &o.timeout_s, "0", 0, kIntMax, kRedis | kMutable,
+          "Close clients that are idle for this many seconds; 0: never."),
+      Bytes(
+          "network.client-query-buffer-limit", &o.query_buffer_limit, "1gb", kMiB, kUnbounded,
+          kRedis | kMutable,
+          "Close a client whose incomplete request and commands queued for EXEC exceed this size. "
+          "It also limits how much is read ahead from a client that does not read its replies."),
+      Row(OptionType::kOutputLimits, "network.client-output-buffer-limit", &o.output_limits,
+          "normal 0 0 0 slave 256mb 64mb 60 pubsub 32mb 8mb 60", kRedis | kMutable,
+          "Close clients with too many unsent replies. For each class (normal, replica, pubsub): "
+          "hard limit, soft limit, and seconds allowed above the soft limit; 0: no limit."),
+      Bytes("network.reply-backlog-bytes", &o.reply_backlog_bytes, "1mb", 1024, kUnbounded,
+            kMutable,
+            "Stop executing commands of a connection while it has more unsent replies than this."),
+      Enum("network.unknown-outcome", &o.reports_unknown, "close", "close|error", kMutable,
+           "What a client sees if this node cannot find out whether its write took effect. close: "
+           "the connection is closed, as by a crashed Redis; error: the reply is -UNKNOWN."),
+      Enum(
+          "raft.read-consistency", &o.reads.level, "linearizable", "linearizable|bounded|any",
+          kMutable,
+          "Consistency of reads on connections that have not set CLIENT CONSISTENCY. linearizable: "
+          "reads see all writes acknowledged before them. bounded: they may miss the last "
+          "read-max-staleness-ms. any: they see what this node has, even without a leader."),
+      Int("raft.read-max-staleness-ms", &o.reads.max_staleness_ms, "1000", 1, 86400000, kMutable,
+          "Maximum age of the data that a bounded read sees, in milliseconds. A node that cannot "
+          "guarantee it waits for leader-wait-ms and then answers -MASTERDOWN."),
+      Enum("network.enable-debug-command", &o.debug_access, "no", "no|yes|local", kRedis,
+           "Who may use DEBUG, which can stall the server. no: nobody; yes: every client; local: "
+           "clients on this machine."),
+      Row(OptionType::kLines, "network.rename-command", &o.renames, "", kRedis | kSecret,
+          "A command and the name under which clients of this node and their scripts call it, as "
+          "in 'CONFIG b840fc02'; the name \"\" disables the command. One line for each."),
+  };
+}
+
+config::Rows PriorityRows(PriorityOptions& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Enum("runtime.priority.default-priority", Via<ToPriority>(&o.others), "normal",
+           "high|normal|low", kMutable,
+           "Priority of connections that have not set one with CLIENT PRIORITY."),
+      Words("runtime.priority.high-commands", &o.high_commands, "", kMutable,
+            "Commands that run with high priority on connections that have not set one."),
+      Words("runtime.priority.low-commands", &o.low_commands, "keys scan", kMutable,
+            "Commands that run with low priority on connections that have not set one."),
+      Words("runtime.priority.user-priorities", &o.users, "", kMutable,
+            "Pairs of a user and a priority, such as 'default low'. The priority replaces "
+            "default-priority for that user, and high-commands cannot raise it."),
+  };
+}
+
+std::optional<config::Conflict> FindConflict(const PriorityOptions& options) {
+  for (const auto& [option, names] :
+       {std::pair("runtime.priority.high-commands", &options.high_commands),
+        std::pair("runtime.priority.low-commands", &options.low_commands)}) {
+    for (const std::string& name : *names) {
+      if (commands::CommandTable::Get().FindByName(name) == nullptr)
+        return config::Conflict{option, "there is no command '" + name + "'"};
+    }
+  }
+  // The user names are not checked for existence, because the users may be created later.
+  constexpr std::string_view kUsers = "runtime.priority.user-priorities";
+  if (options.users.size() % 2 != 0)
+    return config::Conflict{kUsers, "needs pairs of a user's name and a priority"};
+  for (size_t i = 1; i < options.users.size(); i += 2) {
+    if (PriorityNamed(options.users[i])) continue;
+    return config::Conflict{
+        kUsers, fmt::format("the priority {} is not high, normal or low", options.users[i])};
+  }
+  return std::nullopt;
+}
+
+}  // namespace kiwi::connection

@@ -1,0 +1,126 @@
+// Settings for client connections. Sessions read them at each use, so CONFIG SET can change them at
+// any time.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/scheduler/priority.h"
+#include "commands/core/command.h"
+#include "commands/core/session_view.h"
+#include "config/option.h"
+
+namespace kiwi::connection {
+
+using config::OutputLimit;
+
+enum class DebugAccess : uint8_t { kNo, kYes, kLocal };
+
+struct ClientOptions {
+  int64_t timeout_s = 0;
+  size_t query_buffer_limit = 0;
+  config::OutputLimits output_limits;
+  size_t reply_backlog_bytes = 0;
+  bool reports_unknown = false;
+  commands::ReadConsistency reads;
+  DebugAccess debug_access = DebugAccess::kNo;
+  std::vector<std::string> renames;  // See commands::Renames.
+};
+
+config::Rows ClientRows(ClientOptions& o);
+
+// The priorities of connections that have not used CLIENT PRIORITY.
+struct PriorityOptions {
+  scheduler::Priority others = scheduler::Priority::kNormal;
+  std::vector<std::string> high_commands;
+  std::vector<std::string> low_commands;
+  // Pairs of a user name and a priority. For that user, the priority replaces `others` and caps `high_commands`.
+  std::vector<std::string> users;
+};
+
+config::Rows PriorityRows(PriorityOptions& o);
+std::optional<config::Conflict> FindConflict(const PriorityOptions& options);
+
+// The class is thread-safe.
+class ClientSettings {
+ public:
+  explicit ClientSettings(DebugAccess debug_access);
+
+  // Applies the options that may change at run time.
+  void SetOptions(const ClientOptions& options);
+
+  int64_t timeout_ms() const { return timeout_ms_.load(kRelaxed); }
+  size_t query_buffer_limit() const { return query_buffer_limit_.load(kRelaxed); }
+  void SetOutputLimits(const OutputLimit& normal, const OutputLimit& pubsub,
+                       const OutputLimit& replica);
+  OutputLimit output_limit() const { return normal_output_.Get(); }
+  OutputLimit pubsub_output_limit() const { return pubsub_output_.Get(); }
+  OutputLimit replica_output_limit() const { return replica_output_.Get(); }
+  // A connection runs no further requests while it has more bytes of unsent replies than this.
+  size_t reply_backlog() const { return reply_backlog_bytes_.load(kRelaxed); }
+  // maxmemory-clients in bytes; 0 means no limit.
+  void SetClientsMemoryLimit(size_t bytes) { clients_memory_limit_ = bytes; }
+  size_t clients_memory_limit() const { return clients_memory_limit_.load(kRelaxed); }
+  // If on, a write with an unknown outcome gets an error reply. Otherwise its connection is closed.
+  bool reports_unknown() const { return reports_unknown_.load(kRelaxed); }
+  bool DebugAllowed(bool local) const {
+    return debug_access_ == DebugAccess::kYes || (debug_access_ == DebugAccess::kLocal && local);
+  }
+
+  // Applies the options, which must have passed FindConflict.
+  void SetDefaultPriorities(const PriorityOptions& options) KIWI_EXCLUDES(mu_);
+  // Returns the `table` argument of DefaultPriority for this user.
+  size_t PriorityTableOf(std::string_view user) const KIWI_EXCLUDES(mu_);
+  scheduler::Priority DefaultPriority(const commands::Command& command, size_t table) const {
+    return default_priorities_[table][static_cast<size_t>(command.id)].load(kRelaxed);
+  }
+  // The consistency of connections that have not used CLIENT CONSISTENCY.
+  commands::ReadConsistency default_consistency() const {
+    return default_consistency_.load(kRelaxed);
+  }
+
+ private:
+  using UserPriorities = std::map<std::string, scheduler::Priority, std::less<>>;
+  static constexpr auto kRelaxed = std::memory_order_relaxed;
+
+  struct AtomicOutputLimit {
+    void Set(const OutputLimit& limit);
+    OutputLimit Get() const {
+      return {.hard_bytes = hard_bytes.load(kRelaxed),
+              .soft_bytes = soft_bytes.load(kRelaxed),
+              .soft_seconds = soft_seconds.load(kRelaxed)};
+    }
+    std::atomic<size_t> hard_bytes{0};
+    std::atomic<size_t> soft_bytes{0};
+    std::atomic<int64_t> soft_seconds{0};
+  };
+
+  const DebugAccess debug_access_;
+  std::atomic<bool> reports_unknown_{false};
+  std::atomic<int64_t> timeout_ms_{0};
+  std::atomic<size_t> query_buffer_limit_{size_t{1} << 30};
+  std::atomic<size_t> reply_backlog_bytes_{size_t{1} << 20};
+  std::atomic<size_t> clients_memory_limit_{0};
+  AtomicOutputLimit normal_output_;
+  AtomicOutputLimit pubsub_output_;
+  AtomicOutputLimit replica_output_;
+  // Default priorities by command id. Table 0 is for users that user-priorities does not list, and table 1 + level is
+  // for the users that it lists with that level.
+  static constexpr size_t kPriorityTables = 1 + scheduler::kPriorityCount;
+  using PriorityTable = std::vector<std::atomic<scheduler::Priority>>;
+  std::array<PriorityTable, kPriorityTables> default_priorities_;
+  std::atomic<commands::ReadConsistency> default_consistency_{commands::ReadConsistency{}};
+  mutable Mutex mu_;
+  UserPriorities user_priorities_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::connection

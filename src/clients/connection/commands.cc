@@ -1,0 +1,145 @@
+// The commands that set up and end a connection: AUTH, HELLO, SELECT, RESET, QUIT, PING and ECHO.
+#include <string>
+
+#include "base/numbers.h"
+#include "clients/connection/handshake.h"
+#include "commands/acl/audit_log.h"
+#include "commands/acl/users.h"
+#include "commands/core/args.h"
+#include "commands/core/client_info.h"
+#include "commands/core/pubsub_view.h"
+#include "commands/core/redact.h"
+#include "commands/core/server_view.h"
+#include "commands/core/session_view.h"
+#include "commands/core/spec.h"
+#include "config/config.h"
+
+namespace kiwi::commands {
+namespace {
+
+void Ping(Context& ctx) {
+  // A script never counts as a subscriber, and may have no session.
+  const bool subscribed =
+      ctx.script == nullptr && !ctx.reply.resp3() && ctx.session->subscriptions().total() > 0;
+  AnswerPing(ctx.args, subscribed, ctx.reply);
+}
+
+void Echo(Context& ctx) { ctx.reply.Bulk(ctx.args[1]); }
+
+std::string_view SelectInClusterMode(Args args) {
+  int64_t db = 0;
+  return ParseInt64(args[1], &db) && db != 0 ? kDbOutOfRange : "";
+}
+
+void Select(Context& ctx) {
+  int db = 0;
+  if (!DbArg(ctx, ctx.args[1], &db)) return;
+  ctx.session->SetDb(db);
+  ctx.reply.Ok();
+}
+
+void Quit(Context& ctx) {
+  ctx.reply.Ok();
+  ctx.session->CloseAfterReply();
+}
+
+void Reset(Context& ctx) {
+  ctx.session->Reset();
+  ctx.session->subscriptions().WriteArrived(ctx.reply);
+  ctx.reply.set_resp_version(ctx.session->resp_version());
+  ctx.reply.Simple("RESET");
+}
+
+// Logs a client of the data port in as an ACL user, and tells the audit log and ACL LOG.
+class AclHandshake final : public Handshake {
+ public:
+  explicit AclHandshake(Context& ctx) : ctx_(ctx) {}
+
+  bool HasPassword() const override { return !ctx_.server->users->Default()->rules.nopass; }
+  bool IsAuthenticated() const override { return ctx_.session->authenticated(); }
+  void SetName(std::string_view name) override { ctx_.session->SetName(name); }
+
+  bool LogIn(std::string_view name, std::string_view password) override {
+    acl::AclUsers& users = *ctx_.server->users;
+    acl::AclUserRef user = users.Authenticate(name, password);
+    const bool accepted = ctx_.session->ThrottleLogin(/*right=*/user != nullptr);
+    Audit(name, accepted);
+    if (accepted) {
+      ctx_.session->LogIn(std::move(user), password);
+      return true;
+    }
+    users.log().Add(
+        {.denied = {.kind = acl::DeniedKind::kAuth, .object = std::string(ctx_.args[0])},
+         .context =
+             ctx_.session->in_transaction() ? acl::AclContext::kMulti : acl::AclContext::kTopLevel,
+         .user = std::string(name),
+         .unix_ms = ctx_.server->clock->WallMs(),
+         .client_info = FormatClientInfo(DescribeSelf(*ctx_.session))});
+    return false;
+  }
+
+ private:
+  void Audit(std::string_view name, bool accepted) const {
+    acl::AuditLog* const audit = ctx_.server->audit;
+    if (audit == nullptr || !audit->enabled()) return;
+    const std::string address = ctx_.session->Describe().address;
+    acl::AuditClient client{.id = ctx_.session->id(), .address = address, .user = std::nullopt};
+    if (accepted || ctx_.server->users->Find(name) != nullptr) client.user = name;
+    audit->AddLogin(client, accepted);
+  }
+
+  Context& ctx_;
+};
+
+void Auth(Context& ctx) {
+  AclHandshake connection(ctx);
+  AnswerAuth(ctx.args, connection, ctx.reply);
+}
+
+void Hello(Context& ctx) {
+  AclHandshake connection(ctx);
+  if (!AcceptHello(ctx.args, ctx.session->resp_version(), connection, ctx.reply)) return;
+  ctx.session->SetRespVersion(ctx.reply.resp3() ? 3 : 2);
+  const ClusterState cluster = ctx.server->describe_cluster();
+  WriteHello(ctx.session->id(), cluster.enabled ? "cluster" : "standalone",
+             cluster.leads() ? "master" : "replica",
+             ctx.server->config->GetText("availability-zone"), ctx.reply);
+}
+
+constexpr uint32_t kAnyState = kNoScript | kLoading | kStale | kFast | kNoAuth | kAllowBusy;
+constexpr uint32_t kAnyStateOrSubscribed = kAnyState | kWhileSubscribed;
+
+constexpr CommandSpec kConnectionCommands[] = {
+    Spec("auth", Auth, -2, kAnyState, kNoKeys,
+         {"[username] password", "1.0.0", "O(1)", "Proves to the server who the client is."},
+         {.special = Special::kAuth, .redact = redact::Auth}),
+    Spec("echo", Echo, 2, kLoading | kStale | kFast, kNoKeys,
+         {"message", "1.0.0", "O(1)", "Answers its argument."},
+         {.determinism = Determinism::kAlways}),
+    Spec("hello", Hello, -1, kAnyState, kNoKeys,
+         {"[protover [AUTH username password] [SETNAME name]]", "6.0.0", "O(1)",
+          "Chooses the version of the protocol, and may authenticate and name the connection."},
+         {.special = Special::kHello, .redact = redact::Hello}),
+    Spec("ping", Ping, -1, kFast | kWhileSubscribed, kNoKeys,
+         {"[message]", "1.0.0", "O(1)", "Answers PONG, or its argument: the server lives."},
+         {.tips = "request_policy:all_shards response_policy:all_succeeded",
+          .determinism = Determinism::kAlways}),
+    Spec("quit", Quit, -1, kAnyStateOrSubscribed, kNoKeys,
+         {"", "1.0.0", "O(1)", "Closes the connection once all replies have left."},
+         {.special = Special::kLeavesMulti}),
+    Spec("reset", Reset, 1, kAnyStateOrSubscribed, kNoKeys,
+         {"", "6.2.0", "O(1)", "Puts the connection into the state of a new one."},
+         {.special = Special::kLeavesMulti}),
+    Spec("select", Select, 2, kLoading | kStale | kFast | kAllowBusy, kNoKeys,
+         {"db", "1.0.0", "O(1)", "Chooses the database of the connection."},
+         {.special = Special::kSelect,
+          .determinism = Determinism::kAlways,
+          .cluster_mode_error = SelectInClusterMode,
+          .find_databases = DatabasesAt<1>}),
+};
+
+}  // namespace
+
+Family ConnectionCommands() { return {Group::kConnection, kConnectionCommands}; }
+
+}  // namespace kiwi::commands

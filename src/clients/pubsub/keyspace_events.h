@@ -1,0 +1,92 @@
+// Publishes key changes to this node's subscribers, as notify-keyspace-events selects, and passes
+// them to the replication feed. Every node raises the events from the entries that it applies, so
+// nothing is sent between nodes.
+#pragma once
+
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "clients/pubsub/pubsub.h"
+#include "clients/replicas/feed.h"
+#include "commands/core/key_events.h"
+#include "keyspace/change.h"
+#include "keyspace/keyspace.h"
+#include "keyspace/slot_states.h"
+
+namespace kiwi::pubsub {
+
+// Only the applier calls the methods that report changes. Any thread that runs a read may call OnKeysMissed.
+class KeyspaceEvents final : public keyspace::ChangeListener {
+ public:
+  // `next` receives each change first. The arguments must outlive this object.
+  KeyspaceEvents(const keyspace::Keyspace* keyspace, Pubsub* pubsub,
+                 replicas::ReplicationFeed* feed, keyspace::ChangeListener* next)
+      : keyspace_(*keyspace),
+        pubsub_(*pubsub),
+        channels_(pubsub->channels()),
+        feed_(*feed),
+        next_(*next) {}
+
+  // --- keyspace::ChangeListener ---
+  void OnKeyChanged(const keyspace::KeyChange& change) override;
+  void OnKeyExpired(int db, std::string_view key) override;
+  void OnHashExpired(int db, std::string_view key) override;
+  void OnFieldsExpired(int db, std::string_view key,
+                       const keyspace::ExpiredFields& fields) override;
+  void OnCommandDone(const keyspace::Db& db) override;
+  void OnRecordApplied() override;
+  void OnContentsReplaced() override {
+    feed_.CloseAll();
+    pubsub_.OnSnapshotInstalled();
+  }
+  void OnDatabaseChanged(int db) override { next_.OnDatabaseChanged(db); }
+  void OnPublished(bool sharded, std::string_view channel, std::string_view message,
+                   uint64_t barrier) override;
+  void OnEntryApplied() override {
+    DeliverStaged();
+    feed_.EndEntry();
+    next_.OnEntryApplied();
+  }
+
+  // Forces Redis replicas into a full sync if slots have left or arrived. If some have left, also calls
+  // OnDatabaseChanged on the next listener. The applier calls this after each change of the slot states.
+  void OnSlotsChanged(const keyspace::SlotStates::Table& before);
+
+  // Returns true if a subscriber may want keymiss events.
+  bool wants_misses() const { return Wanted(keyspace::EventClass('m')); }
+  void OnKeysMissed(const std::vector<keyspace::MissedKey>& missed);
+
+ private:
+  struct Staged {
+    SubscriptionKind kind = SubscriptionKind::kChannel;
+    std::string channel;
+    std::string text;
+    std::optional<uint64_t> barrier;  // Absent for a keyspace event.
+  };
+
+  void Stage(Staged message);
+  void DeliverStaged();
+  int64_t classes() const {
+    return keyspace_.Get(&keyspace::KeyspaceOptions::notify_keyspace_events);
+  }
+  bool Wanted(int64_t some) const { return channels_.has_listeners() && (classes() & some) != 0; }
+  void Publish(char event_class, std::string_view event, int db, std::string_view key);
+  void PublishFields(char event_class, std::string_view event, int db, std::string_view key,
+                     std::span<const std::string_view> fields);
+  void Deliver(char event_class, std::string channel, std::string_view text);
+
+  const keyspace::Keyspace& keyspace_;
+  Pubsub& pubsub_;
+  const Channels& channels_;
+  replicas::ReplicationFeed& feed_;
+  keyspace::ChangeListener& next_;
+  std::vector<commands::ChangedKey> changed_;  // Keys changed by the current command.
+  // The messages that the current log record has published. They wait until it is applied completely, because it may
+  // still be skipped (voided). Keyspace events that follow them wait too, to keep the order.
+  std::vector<Staged> staged_;
+  size_t staged_bytes_ = 0;
+};
+
+}  // namespace kiwi::pubsub

@@ -1,0 +1,169 @@
+// Implements CLIENT TRACKING: remembers which client has read which key, and sends invalidations.
+//
+// A read registers its keys while it holds their stripes, so no change is missed. The applier
+// reports changes on every node, and each node notifies its own clients. Nothing is logged or sent
+// between nodes.
+//
+// As in Redis, a key is invalidated once until the client reads it again, databases are not
+// distinguished, and the keys of a closed client stay in the table until they change.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <map>
+#include <memory>
+#include <span>
+#include <string>
+#include <string_view>
+#include <unordered_map>
+#include <vector>
+
+#include "base/hash.h"
+#include "base/metrics/report.h"
+#include "base/mutex.h"
+#include "clients/connection/client_registry.h"
+#include "clients/connection/push_queue.h"
+#include "commands/core/command.h"
+#include "config/option.h"
+#include "keyspace/change.h"
+
+namespace kiwi::pubsub {
+
+struct TrackingOptions {
+  bool broadcast = false;  // BCAST: report all keys with one of the prefixes, read or not.
+  bool opt_in = false;     // OPTIN: track only the command after CLIENT CACHING YES.
+  bool opt_out = false;    // OPTOUT: skip the command after CLIENT CACHING NO.
+  bool no_loop = false;    // NOLOOP: do not report the client's own changes.
+  uint64_t redirect = 0;   // The id of the client that receives the messages, or 0 for this one.
+  std::vector<std::string> prefixes;
+};
+
+struct TrackingStats {
+  size_t keys = 0;
+  size_t items = 0;  // Pairs of a key and a client that has read it.
+  size_t prefixes = 0;
+};
+
+// A client that receives invalidations. Immutable.
+struct TrackedClient {
+  std::shared_ptr<connection::ClientRecord> record;
+  TrackingOptions options;
+};
+
+// The class is thread-safe.
+class Tracking final : public keyspace::ChangeListener {
+ public:
+  // `next` receives each change first. Both arguments must outlive this object.
+  Tracking(const connection::ClientRegistry* registry, keyspace::ChangeListener* next)
+      : registry_(*registry), next_(*next) {}
+
+  // Registers a client, or replaces its options. `prefixes` are added to those that it has.
+  void Add(const std::shared_ptr<const TrackedClient>& client,
+           std::span<const std::string> prefixes) KIWI_EXCLUDES(mu_);
+  void Remove(const TrackedClient& client) KIWI_EXCLUDES(mu_);
+  // Tracks a key that the client has read. The caller holds the key's stripe.
+  void NoteRead(uint64_t client_id, std::string_view key) KIWI_EXCLUDES(mu_);
+
+  // Sets the maximum number of tracked keys, or 0 for no limit, and enforces it. Call PushQueue::Wake afterwards.
+  void SetMaxKeys(size_t keys) KIWI_EXCLUDES(mu_) {
+    max_keys_ = keys;
+    Maintain();
+  }
+  // Invalidates keys until no more than the maximum are tracked. Call this several times a second, and PushQueue::Wake
+  // afterwards.
+  void Maintain() KIWI_EXCLUDES(mu_);
+  TrackingStats stats() const KIWI_EXCLUDES(mu_);
+  void AddStats(metrics::Report& out) const KIWI_EXCLUDES(mu_);
+
+  // --- keyspace::ChangeListener ---
+  void OnKeyChanged(const keyspace::KeyChange& change) override;
+  void OnKeyExpired(int db, std::string_view key) override;
+  void OnDatabaseChanged(int db) override;
+  void OnEntryApplied() override;
+
+ private:
+  using Readers = std::vector<uint64_t>;  // Client ids in ascending order.
+  struct Part {
+    mutable Mutex mu;
+    std::unordered_map<std::string, Readers, StringHash, std::equal_to<>> keys KIWI_GUARDED_BY(mu);
+  };
+  static constexpr size_t kParts = 64;
+  // The clients of one prefix, and its pending invalidations. `changed` maps each key to the client
+  // that changed it, or to 0 if that client is not on this node.
+  struct Prefix {
+    std::vector<uint64_t> clients;
+    std::map<std::string, uint64_t, std::less<>> changed;
+  };
+
+  Part& PartOf(std::string_view key) { return parts_[StringHash()(key) % kParts]; }
+  void Invalidate(std::string_view key, uint64_t cause_id) KIWI_EXCLUDES(mu_);
+  void NotifyReaders(const Readers& readers, std::string_view key, uint64_t cause_id)
+      KIWI_EXCLUDES(mu_);
+  bool EvictOne(Part& part, std::string_view except) KIWI_EXCLUDES(mu_);
+  void Send(const TrackedClient& client, std::span<const std::string_view> keys, bool all) const;
+
+  const connection::ClientRegistry& registry_;
+  keyspace::ChangeListener& next_;
+  std::atomic<size_t> max_keys_{1'000'000};
+  std::atomic<size_t> client_count_{0};
+  std::atomic<size_t> prefix_count_{0};
+  std::atomic<size_t> key_count_{0};
+  std::atomic<size_t> item_count_{0};
+  std::atomic<bool> emptied_{false};  // The current entry has emptied a database.
+  std::atomic<bool> changed_{false};  // The current entry has changed a key with a tracked prefix.
+  std::array<Part, kParts> parts_;
+
+  mutable SharedMutex mu_;
+  std::unordered_map<uint64_t, std::shared_ptr<const TrackedClient>> clients_ KIWI_GUARDED_BY(mu_);
+  std::unordered_map<std::string, Prefix, StringHash, std::equal_to<>> prefixes_
+      KIWI_GUARDED_BY(mu_);
+  std::map<size_t, size_t> prefix_lengths_ KIWI_GUARDED_BY(mu_);  // Prefix counts by length.
+};
+
+// --- one client ---
+
+// The CLIENT TRACKING state of one connection. It belongs to the thread that runs the client's
+// batch, or else to the client's loop.
+class ClientTracking {
+ public:
+  // The arguments must outlive this object.
+  ClientTracking(Tracking* tracking, connection::LazyPushQueue* pushes,
+                 const std::shared_ptr<connection::ClientRecord>* record)
+      : tracking_(tracking), pushes_(pushes), record_(*record) {}
+  ~ClientTracking() { Disable(); }
+
+  bool on() const { return client_ != nullptr; }
+  // Returns true if the keys that the command or its transaction reads are tracked. Call this once
+  // per command, because it consumes a preceding CLIENT CACHING.
+  bool Decide(const commands::Command& command);
+  // Tracks the keys that the command has read. The caller holds their stripes.
+  void NoteRead(const commands::Command& command, commands::Args args);
+
+  // Returns null if tracking is off.
+  const TrackingOptions* options() const {
+    return client_ == nullptr ? nullptr : &client_->options;
+  }
+  // Returns true if CLIENT CACHING applies to the next command.
+  bool caching_given() const { return caching_given_; }
+  // Returns true if the client that receives the messages has disconnected.
+  bool redirect_broken() const { return record_->Has(connection::ClientRecord::kRedirectBroken); }
+  // Replaces the options, except that the prefixes are added to the existing ones.
+  void Enable(TrackingOptions options);
+  void Disable();
+  void GiveCaching() { caching_given_ = true; }
+
+ private:
+  void UpdateRecord();
+
+  Tracking* const tracking_;
+  connection::LazyPushQueue* const pushes_;
+  const std::shared_ptr<connection::ClientRecord>& record_;
+  std::shared_ptr<const TrackedClient> client_;  // Null while tracking is off.
+  bool caching_given_ = false;
+};
+
+config::Rows TrackingRows(size_t& max_keys);
+
+}  // namespace kiwi::pubsub

@@ -1,0 +1,90 @@
+#include "clients/replicas/data_file.h"
+
+#include <memory>
+#include <string>
+#include <utility>
+
+#include "base/log.h"
+#include "datadir/snapshot_keeper.h"
+#include "keyspace/checkpoint_loader.h"
+#include "keyspace/rdb/values/file_writer.h"
+
+namespace kiwi::replicas {
+namespace {
+
+constexpr char kName[] = "replica.rdb";
+constexpr size_t kRdbPieceBytes = size_t{1} << 20;
+
+// Converts the checkpoint into an RDB file. Ends with a sync, because the RocksDB and LevelDB engines cannot read an
+// unsynced file.
+Status WriteFile(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
+                 const ReplicaOptions& options, storage::FileWriter& file) {
+  const raft::EntryTime& clock = checkpoint.host.clock;
+  const keyspace::AccessContext access{.now_ms = clock.now_ms,
+                                       .unix_offset_ms = clock.unix_offset_ms};
+  rdb::FileWriter writer([&](std::string_view bytes) -> Status {
+    KIWI_RETURN_IF_ERROR(file.Append(bytes));
+    return file.SyncPart();
+  });
+  KIWI_RETURN_IF_ERROR(writer.Begin(access.ToUnixMs(access.now_ms) / 1000,
+                                    checkpoint.file->meta().has_expiring_fields));
+  keyspace::Keyspace part(checkpoint.file->meta().options);
+  keyspace::CheckpointLoader loader(&part, checkpoint.file.get());
+  bool first = true;
+  const auto write_part = [&]() -> Status {
+    if (std::exchange(first, false)) {
+      return options.functions ? writer.AddFunctions(part) : Status();
+    }
+    for (int db = 0; options.keys && db < part.databases(); ++db) {
+      KIWI_RETURN_IF_ERROR(writer.AddKeys(keyspace::Db(part, db, access)));
+    }
+    return {};
+  };
+  KIWI_RETURN_IF_ERROR(loader.LoadInParts(write_part));
+  KIWI_RETURN_IF_ERROR(writer.End());
+  return file.Sync();
+}
+
+}  // namespace
+
+DataFileMaker::DataFileMaker(raft::Node* node, datadir::SnapshotKeeper* snapshots)
+    : node_(*node), snapshots_(*snapshots) {
+  const Result<datadir::SnapshotKeeper::Checkpoint> last = snapshots_.OpenCheckpoint();
+  if (last.ok()) (void)last->store->files().Remove(kName);
+}
+
+Result<DataFile> DataFileMaker::Make(const ReplicaOptions& options) {
+  KIWI_RETURN_IF_ERROR(node_.applier().WaitCheckpoint());
+  KIWI_ASSIGN_OR_RETURN(const datadir::SnapshotKeeper::Checkpoint checkpoint,
+                        snapshots_.OpenCheckpoint());
+  const auto files = checkpoint.store->FilesFor(storage::FileRole::kReplicaData);
+  std::shared_ptr<const storage::FileReader> reader;
+  {
+    MutexLock lock(mu_);
+    Status status;
+    {
+      KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<storage::FileWriter> file, files->Create(kName));
+      status = WriteFile(checkpoint, options, *file);
+    }
+    if (status.ok()) {
+      KIWI_ASSIGN_OR_RETURN(reader, files->Open(kName));
+    }
+    (void)files->Remove(kName);  // The open reader keeps the data.
+    KIWI_RETURN_IF_ERROR(status);
+  }
+  KIWI_LOG(kInfo, "data file written for a replica index={} bytes={}", checkpoint.host.meta.index,
+           reader->size());
+  return DataFile{
+      .index = checkpoint.host.meta.index,
+      .bytes = reader->size(),
+      .has_expiring_fields = checkpoint.file->meta().has_expiring_fields,
+      .read = [reader, store = checkpoint.store](uint64_t position) -> Result<std::string> {
+        std::string piece(kRdbPieceBytes, '\0');
+        KIWI_ASSIGN_OR_RETURN(const size_t size,
+                              reader->Read(position, piece.size(), piece.data()));
+        piece.resize(size);
+        return piece;
+      }};
+}
+
+}  // namespace kiwi::replicas

@@ -1,0 +1,41 @@
+// Writes the data of this node to an RDB file, for clients that replicate from it.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <string>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "clients/replicas/feed.h"
+#include "datadir/snapshot_keeper.h"
+#include "raft/node/node.h"
+
+namespace kiwi::replicas {
+
+// An RDB file of the data at one log index. Copies share the file.
+struct DataFile {
+  uint64_t index = 0;
+  uint64_t bytes = 0;
+  bool has_expiring_fields = false;  // Only Valkey 9 and later can load such a file.
+  // Returns the next bytes at `position`. Any thread that may wait for the disk can call it.
+  std::function<Result<std::string>(uint64_t position)> read;
+};
+
+// The class is thread-safe.
+class DataFileMaker {
+ public:
+  // Removes the unfinished file of an earlier process. Both arguments must outlive this object.
+  DataFileMaker(raft::Node* node, datadir::SnapshotKeeper* snapshots);
+
+  // Waits for a new checkpoint and converts it. The file contains every write that was applied
+  // before the call, and occupies disk space until the last copy of the result is destroyed.
+  Result<DataFile> Make(const ReplicaOptions& options) KIWI_EXCLUDES(mu_);
+
+ private:
+  raft::Node& node_;
+  datadir::SnapshotKeeper& snapshots_;
+  Mutex mu_;  // Serializes writers, because they all use the same file name.
+};
+
+}  // namespace kiwi::replicas

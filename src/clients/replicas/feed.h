@@ -1,0 +1,295 @@
+// Translates the writes that this node applies into Redis commands, for clients that replicate from
+// it: a redis-server, redis-cli --replica, or a tool that follows changes.
+//
+// A new replica first gets an RDB file made from a checkpoint (clients/replicas/data_file.h), and then
+// every later change. It joins the feed before that checkpoint begins. The feed holds its changes
+// back until the file is ready, and then drops those that the file already contains. A replica that
+// reconnects resumes at its offset if the backlog still has the bytes that it missed.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/metrics/report.h"
+#include "base/mutex.h"
+#include "clients/connection/client_registry.h"
+#include "clients/connection/client_settings.h"
+#include "clients/connection/push_queue.h"
+#include "commands/core/cluster_state.h"
+#include "commands/types/effects.h"
+#include "config/option.h"
+#include "keyspace/keyspace.h"
+
+namespace kiwi::replicas {
+
+// A position in the stream of changes that Redis replicas receive.
+struct StreamPosition {
+  std::string id;
+  uint64_t offset = 0;  // In bytes.
+};
+
+// The options that a replica has set with REPLCONF.
+struct ReplicaOptions {
+  bool only_data = false;  // Send the RDB file, but no later changes.
+  bool keys = true;
+  bool functions = true;
+  bool names_stream = false;  // The replica expects the stream's id after CONTINUE ("capa psync2").
+  // The replica understands hash fields that expire. Older servers would ignore their commands.
+  bool takes_field_expiry = false;
+};
+
+// --- statistics ---
+
+struct ReplicationStats {
+  StreamPosition stream;       // The end of the stream. The id is empty if there is none.
+  uint64_t backlog_begin = 0;  // The offset of the oldest byte that is kept.
+  uint64_t backlog_size = 0;   // The configured limit, in bytes.
+  uint64_t full_syncs = 0;
+  uint64_t partial_syncs = 0;
+  uint64_t partial_syncs_refused = 0;
+
+  bool active() const { return !stream.id.empty(); }
+  uint64_t backlog_bytes() const { return stream.offset - backlog_begin; }
+};
+
+// Adds the fields of INFO replication. The leader is the master, and the other nodes and the clients
+// in `replicas` are its replicas. Offsets are indexes of the Raft log, unless this node has a stream.
+void AddReplicationStats(const commands::ClusterState& cluster, const ReplicationStats& feed,
+                         std::span<const commands::ClientInfo> replicas, const metrics::Rows& rows);
+
+// --- the stream ---
+//
+// The byte stream that all replicas of this node receive. Its tail is kept as a backlog, so that a
+// replica can resume after its connection broke.
+//
+// Offsets count the bytes of the stream, and are valid only together with the stream's id. Each
+// node has its own stream. It starts a new one after a restart, after a snapshot, and after a time
+// without replicas.
+
+// Commands that are appended to the replication stream in one piece.
+struct ReplicatedUnit {
+  static constexpr int kAnyDb = -1;
+  static constexpr uint64_t kNoIndex = UINT64_MAX;
+
+  uint64_t index = kNoIndex;  // Their log entry, or kNoIndex for a message or a ping.
+  int first_db = kAnyDb;      // The database that the first command needs.
+  int last_db = kAnyDb;       // The database that is selected after the last command.
+  std::string commands;
+  bool has_field_expiry = false;  // The commands leave a hash with a field that expires.
+};
+
+class ReplicationStream {
+ public:
+  static constexpr size_t kBacklogBytesMin = 16 << 10;
+
+  // Starts a stream with a new random id.
+  explicit ReplicationStream(size_t backlog_bytes);
+
+  const std::string& id() const { return id_; }  // 40 hexadecimal digits.
+  uint64_t end() const { return end_; }
+  uint64_t backlog_begin() const { return begin_; }
+  size_t backlog_bytes() const { return backlog_bytes_; }
+  // Returns the offset after the last unit with has_field_expiry, or 0.
+  uint64_t field_expiry_end() const { return field_expiry_end_; }
+  // Takes effect with the next unit.
+  void SetBacklogBytes(size_t bytes);
+
+  // Appends a unit, preceded by a SELECT if needed, and returns the appended bytes.
+  connection::PushMessage Add(const ReplicatedUnit& unit);
+  // Makes the next unit begin with a SELECT, so that a replica can start there.
+  void SelectAnew() { selected_ = ReplicatedUnit::kAnyDb; }
+  // Returns the bytes from `offset` to the end, or nullopt if `offset` is outside the backlog.
+  std::optional<std::string> ReadFrom(uint64_t offset) const;
+
+ private:
+  void Keep(std::string_view bytes);
+
+  const std::string id_;
+  size_t backlog_bytes_;
+  int selected_ = ReplicatedUnit::kAnyDb;
+  uint64_t end_ = 0;
+  uint64_t field_expiry_end_ = 0;
+  uint64_t begin_ = 0;              // The offset of the first block.
+  std::deque<std::string> blocks_;  // The backlog. All blocks but the last hold kBlockBytes.
+};
+
+// --- the feed ---
+
+class ReplicationFeed {
+ public:
+  // Both arguments must outlive the feed.
+  ReplicationFeed(keyspace::Keyspace* keyspace, const connection::ClientSettings* settings);
+
+  // --- any thread ---
+  // Adds a replica for a full sync. Without takes_field_expiry, it is closed as soon as a hash
+  // field gets a time to live.
+  void Add(std::shared_ptr<connection::PushQueue> replica, const ReplicaOptions& options = {})
+      KIWI_EXCLUDES(mu_);
+  // Starts sending the changes after log index `index`, and returns their position in the stream.
+  // Returns nullopt if the replica was dropped, because it exceeded its limit or the data were
+  // replaced.
+  std::optional<StreamPosition> Start(const connection::PushQueue& replica, uint64_t index)
+      KIWI_EXCLUDES(mu_);
+  // Adds a replica that has the stream up to `position`, and sends it the rest. Returns false if it
+  // needs a full sync.
+  bool Resume(std::shared_ptr<connection::PushQueue> replica, const StreamPosition& position,
+              const ReplicaOptions& options = {}) KIWI_EXCLUDES(mu_);
+  void Remove(const connection::PushQueue& replica) KIWI_EXCLUDES(mu_);
+  // Forwards a Pub/Sub message to the replicas. After this method, and after any other below that sends to replicas,
+  // call PushQueue::Wake.
+  void Publish(bool sharded, std::string_view channel, std::string_view message) KIWI_EXCLUDES(mu_);
+  // Pings the replicas, which treat a silent connection as dead, and ends a stream that has had no
+  // replica for the backlog's time to live. Call this once a second.
+  void Maintain(int64_t now_ms) KIWI_EXCLUDES(mu_);
+  void SetPingPeriod(int64_t ms) { ping_period_ms_ = ms; }
+  // Sets the size of the backlog, and how long it is kept without a replica. A `ttl_s` of 0 keeps
+  // it forever.
+  void SetBacklog(size_t bytes, int64_t ttl_s) KIWI_EXCLUDES(mu_);
+  size_t started() KIWI_EXCLUDES(mu_);  // Counts the replicas that receive changes.
+  ReplicationStats GetStats() KIWI_EXCLUDES(mu_);
+  // `clients` includes the replicas of this feed. `describe_cluster` is called only if needed.
+  void AddStats(connection::ClientRegistry& clients,
+                FunctionRef<commands::ClusterState()> describe_cluster, int64_t now_ms,
+                metrics::Report& out) KIWI_EXCLUDES(mu_);
+
+  // --- the applier ---
+  // Returns true if there is a stream, so applied writes must be reported.
+  bool any() const { return any_.load(std::memory_order_relaxed); }
+  // Collects the effects of the command just applied (`db.access().cause`), for EndRecord to send. The caller must
+  // still hold the command's keyspace locks.
+  void NoteCommand(const keyspace::Db& db, std::span<const commands::ChangedKey> changes)
+      KIWI_EXCLUDES(mu_);
+  void NoteExpired(int db, std::string_view key);
+  void NoteExpiredFields(int db, std::string_view key, const keyspace::ExpiredFields& fields);
+  // Sends the commands collected by the Note methods as one ReplicatedUnit. Call it after each record of a log entry.
+  void EndRecord() KIWI_EXCLUDES(mu_);
+  // Call it after each log entry. Drops commands that were collected but not sent, because the stream began or ended in
+  // the middle of their record. No replica misses them: the RDB file of a later replica contains the whole entry.
+  void EndEntry();
+  // Ends the stream, because all data were replaced. Replicas then need a full sync.
+  void CloseAll() KIWI_EXCLUDES(mu_);
+
+ private:
+  // A change that is sent when the replica starts, unless its RDB file contains it.
+  struct Held {
+    uint64_t index = 0;   // See ReplicatedUnit::index.
+    uint64_t offset = 0;  // The offset in the stream.
+    connection::PushMessage message;
+  };
+  struct Replica {
+    std::shared_ptr<connection::PushQueue> queue;
+    bool takes_field_expiry = false;
+    bool started = false;
+    std::vector<Held> held;  // Empty once the replica has started.
+    size_t held_bytes = 0;
+  };
+
+  void Join(Replica replica) KIWI_REQUIRES(mu_);
+  void Send(const ReplicatedUnit& unit) KIWI_REQUIRES(mu_);
+  void CloseReplicasWithoutFieldExpiry() KIWI_REQUIRES(mu_);
+  void BeginStream() KIWI_REQUIRES(mu_);
+  // Closes all replicas, and frees the backlog.
+  void EndStream(std::string_view why) KIWI_REQUIRES(mu_);
+
+  keyspace::Keyspace& keyspace_;
+  const connection::ClientSettings& settings_;
+  std::atomic<bool> any_{false};
+  std::atomic<int64_t> ping_period_ms_{10'000};
+
+  // Used only by the applier.
+  commands::EffectList noted_;
+  uint64_t noted_index_ = 0;
+  bool noted_field_expiry_ = false;
+  std::vector<std::pair<int, std::string>> expired_;
+
+  Mutex mu_;
+  std::optional<ReplicationStream> stream_ KIWI_GUARDED_BY(mu_);  // Created for the first replica.
+  std::vector<Replica> replicas_ KIWI_GUARDED_BY(mu_);
+  size_t backlog_bytes_ KIWI_GUARDED_BY(mu_) = 1 << 20;
+  int64_t backlog_ttl_s_ KIWI_GUARDED_BY(mu_) = 3600;
+  uint64_t followed_to_ KIWI_GUARDED_BY(mu_) = 0;  // The highest offset that a replica may have.
+  // When the last replica left, or 0 while there is one.
+  int64_t left_ms_ KIWI_GUARDED_BY(mu_) = 0;
+  int64_t sent_ms_ KIWI_GUARDED_BY(mu_) = 0;
+  bool sent_ KIWI_GUARDED_BY(mu_) = false;        // Since the last Maintain.
+  ReplicationStats counts_ KIWI_GUARDED_BY(mu_);  // Only the sync counters are used.
+};
+
+// --- one client ---
+
+// The state of a client that replicates with SYNC or PSYNC. Not thread-safe: only the thread that runs the client's
+// commands may use it, or the client's net loop while none is running.
+class ReplicaClient {
+ public:
+  // The arguments must outlive this object.
+  ReplicaClient(ReplicationFeed* feed, connection::LazyPushQueue* pushes,
+                connection::ClientRecord* record)
+      : feed_(*feed), pushes_(*pushes), record_(*record) {}
+  ~ReplicaClient() { End(); }
+
+  void End() {
+    if (!follows_) return;
+    follows_ = false;
+    feed_.Remove(*pushes_.get());
+    record_.SetFlag(connection::ClientRecord::kReplica, false);
+  }
+
+  ReplicaOptions& options() { return options_; }
+  bool follows() const { return follows_; }
+  // Makes the client a replica. The feed holds its changes back until Start.
+  void Follow() {
+    if (follows_) return;
+    Begin();
+    feed_.Add(pushes_.Open(), options_);
+  }
+  // Starts the stream after the data as of log entry `index`, and returns its position. Returns nullopt if too much
+  // has changed since Follow.
+  std::optional<StreamPosition> Start(uint64_t index) {
+    auto position = feed_.Start(*pushes_.get(), index);
+    record_.SetFlag(connection::ClientRecord::kSynchronized, position.has_value());
+    return position;
+  }
+  // Makes the client a replica that continues at `position`. Returns false if the backlog lacks that position.
+  bool Resume(const StreamPosition& position) {
+    Begin();
+    const bool resumed = feed_.Resume(pushes_.Open(), position, options_);
+    record_.SetFlag(connection::ClientRecord::kSynchronized, resumed);
+    if (!resumed) End();
+    return resumed;
+  }
+  void Acknowledge(uint64_t offset) {
+    record_.acknowledged.store(offset, std::memory_order_relaxed);
+  }
+
+ private:
+  void Begin() {
+    follows_ = true;
+    pushes_.Open()->ServeReplica();
+    record_.SetFlag(connection::ClientRecord::kReplica, true);
+  }
+
+  ReplicationFeed& feed_;
+  connection::LazyPushQueue& pushes_;
+  connection::ClientRecord& record_;
+  ReplicaOptions options_;
+  bool follows_ = false;
+};
+
+struct FeedOptions {
+  size_t backlog_bytes = 0;
+  int64_t backlog_ttl_s = 0;
+  int64_t ping_period_s = 0;
+};
+
+config::Rows FeedRows(FeedOptions& o);
+
+}  // namespace kiwi::replicas

@@ -1,0 +1,108 @@
+// Creates, starts and stops the parts that connect a node with its cluster (see README.md). The
+// object exists only if raft.port is set.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/mutex.h"
+#include "base/status.h"
+#include "base/thread.h"
+#include "cluster/membership/address_book.h"
+#include "cluster/membership/checksums.h"
+#include "cluster/membership/cluster_options.h"
+#include "cluster/membership/membership_manager.h"
+#include "cluster/membership/peer_router.h"
+#include "raft/core/core.h"
+#include "raft/node/node.h"
+#include "raft/snapshot/transfer.h"
+#include "raft/transport/transport.h"
+
+namespace kiwi::membership {
+
+struct PeerLag {
+  int64_t entries = 0;  // -1 if unknown
+  int64_t ms = 0;       // age of the oldest entry that the peer is known to lack
+};
+
+// Samples the length of the log over time, to tell how far a peer lags behind the leader.
+// Thread-safe. All times come from one monotonic clock.
+class LagTimes {
+ public:
+  // Records the log's length. Call a few times per second, also on followers, because they may become the leader.
+  void AddSample(int64_t now_ms, raft::LogIndex last_index) KIWI_EXCLUDES(mu_);
+  // Returns the lag of a peer of this leader. `heard_ms` is the last contact with the peer, or -1.
+  PeerLag LagOf(const raft::Core::PeerProgress& peer, int64_t heard_ms, raft::LogIndex last_index,
+                int64_t now_ms) const KIWI_EXCLUDES(mu_);
+
+  static constexpr size_t kSamplesMax = 1000;
+
+ private:
+  struct Sample {
+    int64_t ms = 0;
+    raft::LogIndex index = 0;
+  };
+
+  void DropOneSample(int64_t now_ms) KIWI_REQUIRES(mu_);
+
+  mutable Mutex mu_;
+  std::vector<Sample> samples_ KIWI_GUARDED_BY(mu_);  // ascending in both fields
+};
+
+class Cluster {
+ public:
+  // Registers the PeerRouter with the node. `health` and `pubsub` must exist from Start until Stop, and the other
+  // pointers must outlive the object.
+  Cluster(const ClusterOptions& options, raft::Node* node, raft::Storage* log,
+          raft::StateMachine* machine, HealthCheck* health, pubsub::Pubsub* pubsub, Clock* clock);
+  ~Cluster();  // Calls Stop.
+
+  // Starts to exchange messages with other nodes. Call after the node's Start.
+  Status Start();
+  // Makes all waiting calls return kAborted. Thread-safe; never waits.
+  void Interrupt() { stopping_ = true; }
+  // Stops all threads. Call before the node's Stop.
+  void Stop();
+  // Drops removed peers and samples lag. A leader also makes automatic membership changes. Call a few times per second,
+  // on one thread.
+  void Maintain();
+  // Returns how far a peer in NodeStatus::peers lags behind. Thread-safe.
+  PeerLag LagOf(const raft::Core::PeerProgress& peer, raft::LogIndex last_index) const;
+
+  PeerRouter& router() { return router_; }
+  raft::Transport& transport() { return transport_; }
+  raft::SnapshotTransfer& transfer() { return snapshot_transfer_; }
+  // The thread for rare tasks that may block.
+  ServiceThread& admin() { return admin_; }
+  const NodeSet& set() const { return set_; }
+  MembershipManager& manager() { return manager_; }
+  ChecksumExchange& checksums() { return checksums_; }
+  const raft::Member& self() const { return options_.self; }
+  size_t voters_max() const { return options_.voters_max; }
+  bool has_secret() const { return !options_.transport.secrets.empty(); }
+  bool removed() const { return removal_.removed(); }
+  const std::atomic<bool>& stopping() const { return stopping_; }
+  // Disconnects from all members permanently.
+  void Disconnect() { addresses_.Clear(); }
+
+ private:
+  const ClusterOptions options_;
+  raft::Node* const node_;
+  HealthCheck* const health_;
+  std::atomic<bool> stopping_{false};
+  NodeSet set_{options_.node_set};
+  ServiceThread admin_{/*tasks_max=*/64};
+  LagTimes lag_times_;
+  PeerRouter router_;
+  raft::Transport transport_;
+  ChecksumExchange checksums_{&transport_};
+  raft::SnapshotTransfer snapshot_transfer_;
+  AddressBook addresses_;
+  RemovalDetector removal_;
+  MembershipManager manager_;
+};
+
+}  // namespace kiwi::membership

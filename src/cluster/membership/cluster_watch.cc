@@ -1,0 +1,120 @@
+#include "cluster/membership/cluster_watch.h"
+
+#include <utility>
+#include <vector>
+
+#include "base/log.h"
+
+namespace kiwi::membership {
+
+ClusterWatch::ClusterWatch(Roster* roster, request::Dispatcher* dispatcher,
+                           request::Admission* admission, pubsub::Pubsub* pubsub,
+                           sentinel::SentinelService* sentinel, replicas::ReplicationFeed* feed,
+                           IdentityService* identity, const LocalNode& own)
+    : roster_(roster),
+      dispatcher_(dispatcher),
+      admission_(admission),
+      pubsub_(pubsub),
+      sentinel_(sentinel),
+      feed_(feed),
+      identity_(identity),
+      own_(own) {}
+
+void ClusterWatch::Tick() {
+  identity_->Maintain();
+  UpdateGate();
+  if (own_.cluster) own_.cluster->Maintain();
+  if (const auto change = roster_->Maintain()) AnnounceLeader(*change);
+  if (MutexLock lock(replicas_mu_); min_replicas_ > 0) CountReplicas();
+  if (admission_->lacks_shard_options()) {
+    RefuseAsShard();
+    HandOverShard();
+  }
+}
+
+void ClusterWatch::RefuseAsShard() const {
+  own_.gate->Set(
+      request::ClientGate::kShard,
+      {identity::State::kWaiting, "this node is part of a shard, but lacks cluster-enabled yes"});
+}
+
+void ClusterWatch::HandOverShard() {
+  constexpr int64_t kIntervalNs = 2'000'000'000;
+  raft::Node& node = own_.node();
+  const int64_t now_ns = own_.clock->MonotonicNs();
+  if (!node.is_leader() || now_ns < next_handover_ns_) return;
+  std::vector<raft::NodeId> others = node.membership().voters;
+  std::erase(others, node.id());
+  if (others.empty()) return;
+  next_handover_ns_ = now_ns + kIntervalNs;
+  // Each attempt takes another voter, because one may be down or lack the options too.
+  const raft::NodeId target = others[handovers_++ % others.size()];
+  KIWI_LOG(kWarn,
+           "handing over the leadership, because a node of a shard needs cluster-enabled yes to={}",
+           target);
+  (void)node.handover().Transfer(target);
+}
+
+void ClusterWatch::SetMinReplicas(int64_t count) {
+  MutexLock lock(replicas_mu_);
+  min_replicas_ = count;
+  CountReplicas();
+}
+
+void ClusterWatch::UpdateGate() {
+  raft::Node& node = own_.node();
+  const identity::Condition stuck = {identity::State::kWaiting,
+                                     "this node is stuck at a record; see RAFT.STATUS"};
+  own_.gate->Set(request::ClientGate::kPoison,
+                 node.poison().holds() ? stuck : identity::Condition());
+  if (!own_.gate->barred()) return;
+  dispatcher_->Unpause();
+  node.driver().RefuseClients();
+}
+
+void ClusterWatch::CountReplicas() {
+  int64_t reachable = 0;
+  if (min_replicas_ > 0) {
+    const commands::ClusterState cluster = roster_->Describe();
+    for (const commands::ClusterNode& node : cluster.nodes) {
+      reachable += node.node != cluster.own && !node.failed;
+    }
+    reachable += static_cast<int64_t>(feed_->started());
+  }
+  admission_->RefuseWrites(request::Admission::kFewReplicas, reachable < min_replicas_);
+}
+
+void ClusterWatch::AnnounceLeader(const LeaderChange& change) {
+  constexpr std::string_view kChannel = "+switch-master";
+  for (const bool tls : {false, true}) {
+    const auto words = [tls](const ClientAddress& a) {
+      return " " + a.host + " " + std::to_string(tls ? a.tls_port : a.port);
+    };
+    const std::string message = roster_->sentinel_name() + words(change.from) + words(change.to);
+    sentinel_->Publish(kChannel, message, tls);
+    pubsub_->channels().Deliver(commands::SubscriptionKind::kChannel, kChannel, message, tls);
+  }
+  connection::PushQueue::Wake();
+}
+
+void IsolationWatch::Tick() {
+  const int64_t now_ns = clock_->MonotonicNs();
+  if (node_->leader() != raft::kNoNode) {
+    connected_ns_ = now_ns;
+    return;
+  }
+  breaker_->NoteLeaderless(now_ns);
+  if (now_ns - connected_ns_ < node_->options().isolated_after_ns()) return;
+  connected_ns_ = now_ns;
+  const size_t closed = clients_->CloseIf([](const connection::ClientRecord& client) {
+    return client.listens() || client.Has(connection::ClientRecord::kBlocked);
+  });
+  if (closed != 0)
+    KIWI_LOG(kWarn,
+             "closed subscribers, replicas, and tracking or blocked clients, because this node "
+             "knows no leader "
+             "clients={}",
+             closed);
+}
+
+}  // namespace kiwi::membership

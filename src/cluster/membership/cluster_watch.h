@@ -1,0 +1,99 @@
+// Passes changes in the cluster on to the clients of this node.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <string>
+
+#include "base/clock.h"
+#include "base/mutex.h"
+#include "clients/connection/client_registry.h"
+#include "clients/pubsub/pubsub.h"
+#include "clients/replicas/feed.h"
+#include "clients/sentinel/service.h"
+#include "cluster/membership/identity_service.h"
+#include "cluster/membership/local_node.h"
+#include "cluster/membership/roster.h"
+#include "raft/node/node.h"
+#include "request/admission.h"
+#include "request/breaker.h"
+#include "request/dispatcher.h"
+
+namespace kiwi::membership {
+
+// Lets this node accept or refuse clients (request::ClientGate), announces new leaders, and enforces
+// min-replicas-to-write. It also gives away the leadership of a shard that this node cannot serve.
+//
+// The first net loop calls Tick. One thread at a time calls UpdateGate. Any thread may call
+// SetMinReplicas.
+class ClusterWatch {
+ public:
+  // The collaborators must outlive every call.
+  ClusterWatch(Roster* roster, request::Dispatcher* dispatcher, request::Admission* admission,
+               pubsub::Pubsub* pubsub, sentinel::SentinelService* sentinel,
+               replicas::ReplicationFeed* feed, IdentityService* identity, const LocalNode& own);
+
+  // Runs the periodic work of the cluster and the roster, and reacts to their changes.
+  void Tick();
+  // Refuses clients until a restart, because this node belongs to a shard but lacks cluster-enabled. Thread-safe.
+  void RefuseAsShard() const;
+  // Refuses clients while this node is stuck at a log record that it cannot apply. If the node is barred from its
+  // cluster, also fails the requests that wait for the cluster.
+  void UpdateGate();
+  // Refuses writes while fewer than `count` other nodes and replicas are reachable. The node must
+  // have started.
+  void SetMinReplicas(int64_t count);
+
+ private:
+  void CountReplicas() KIWI_REQUIRES(replicas_mu_);
+  // Transfers the leadership away, because a shard's node without cluster-enabled can vote but cannot serve clients.
+  void HandOverShard();
+  // Publishes +switch-master to this node's clients only, because every node does so for its own.
+  void AnnounceLeader(const LeaderChange& change);
+
+  Roster* const roster_;
+  request::Dispatcher* const dispatcher_;
+  request::Admission* const admission_;
+  pubsub::Pubsub* const pubsub_;
+  sentinel::SentinelService* const sentinel_;
+  replicas::ReplicationFeed* const feed_;
+  IdentityService* const identity_;
+  const LocalNode own_;
+  // Held while CountReplicas runs, so that its result for an old minimum cannot overwrite that for a newer one.
+  Mutex replicas_mu_;
+  int64_t min_replicas_ KIWI_GUARDED_BY(replicas_mu_) = 0;
+  // Only HandOverShard uses these two fields. The time is monotonic.
+  int64_t next_handover_ns_ = 0;
+  size_t handovers_ = 0;
+};
+
+// Disconnects passive clients when this node has lost contact with its cluster.
+//
+// Subscribers, Redis replicas, and tracking or blocked clients send no request that could fail. On an isolated node
+// they would miss messages and jobs, and serve stale caches forever. Once disconnected, they drop their caches and look
+// for another node. This class also tells the circuit breaker whenever there is no leader.
+//
+// The class is not thread-safe.
+class IsolationWatch {
+ public:
+  // The collaborators must outlive every call.
+  IsolationWatch(const raft::Node* node, connection::ClientRegistry* clients,
+                 request::Breaker* breaker, Clock* clock)
+      : node_(node),
+        clients_(clients),
+        breaker_(breaker),
+        clock_(clock),
+        connected_ns_(clock->MonotonicNs()) {}
+
+  // Call this several times a second.
+  void Tick();
+
+ private:
+  const raft::Node* const node_;
+  connection::ClientRegistry* const clients_;
+  request::Breaker* const breaker_;
+  Clock* const clock_;
+  int64_t connected_ns_;  // When the node last knew a leader, or last disconnected clients.
+};
+
+}  // namespace kiwi::membership

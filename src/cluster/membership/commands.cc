@@ -1,0 +1,405 @@
+// RAFT.STATUS, the commands that change the members or the leader, and their counterparts from Redis.
+
+#include <string>
+#include <vector>
+
+#include "base/metrics/history.h"
+#include "base/metrics/report.h"
+#include "base/numbers.h"
+#include "base/trace.h"
+#include "cluster/membership/services.h"
+#include "commands/core/args.h"
+#include "commands/core/operator_commands.h"
+#include "commands/core/server_view.h"
+#include "commands/core/session_view.h"
+#include "commands/core/spec.h"
+#include "keyspace/slot_states.h"
+#include "request/bans.h"
+
+namespace kiwi::commands {
+namespace {
+
+using membership::ClusterReport;
+using membership::MemberReport;
+using membership::SnapshotReport;
+
+std::string ToText(const Address& address) { return address.port == 0 ? "" : address.ToString(); }
+
+// --- RAFT.STATUS ---
+
+using Entries = std::vector<MapEntry>;
+
+Entries EntriesOf(const MemberReport& member) {
+  return {{"id", member.id},
+          {"address", ToText(member.raft)},
+          {"client_address", ToText(member.client)},
+          {"role", member.role},
+          {"state", member.state},
+          {"match", member.match},
+          {"lag_entries", member.lag_entries},
+          {"lag_ms", member.lag_ms},
+          {"last_contact_ms", member.last_contact_ms},
+          {"connected", member.connected ? "yes" : "no"}};
+}
+
+Entries EntriesOf(const SnapshotReport& snapshot) {
+  return {{"peer", snapshot.peer},
+          {"direction", snapshot.sending ? "sending" : "receiving"},
+          {"bytes_done", snapshot.bytes_done},
+          {"bytes_estimated", snapshot.bytes_estimated},
+          {"started_unix_ms", snapshot.started_unix_ms}};
+}
+
+Entries EntriesOf(const std::vector<metrics::Field>& fields) {
+  Entries entries;
+  for (const auto& [name, value] : fields) {
+    const bool integer = value.type() == metrics::Value::Type::kInteger;
+    entries.push_back(integer ? MapEntry(name, value.integer()) : MapEntry(name, value.ToString()));
+  }
+  return entries;
+}
+
+// Replies to RAFT.STATUS HISTORY with the recent samples of the key metrics, oldest first.
+void ReplyHistory(Context& ctx) {
+  const auto samples = ctx.server->history->Samples();
+  ctx.reply.Array(samples.size());
+  for (const metrics::History::Sample& sample : samples) {
+    Entries entries;
+    for (size_t i = 0; i < sample.size(); ++i)
+      entries.emplace_back(metrics::History::kNames[i], sample[i]);
+    ReplyMap(ctx.reply, entries);
+  }
+}
+
+// Replies with one line for each field, member and snapshot, in the format of INFO.
+void ReplyText(Context& ctx, const ClusterReport& report, const Entries& entries) {
+  std::string text;
+  for (const MapEntry& entry : entries) text.append(entry.Text(':')).append("\r\n");
+  const auto line = [&text](const char* name, uint64_t id, const Entries& fields) {
+    text.append(name).append(std::to_string(id));
+    for (size_t i = 1; i < fields.size(); ++i)
+      text.append(i == 1 ? ":" : ",").append(fields[i].Text('='));
+    text.append("\r\n");
+  };
+  for (const MemberReport& member : report.members) line("member", member.id, EntriesOf(member));
+  for (const SnapshotReport& each : report.snapshots) line("snapshot", each.peer, EntriesOf(each));
+  ctx.reply.Verbatim(text);
+}
+
+void RaftStatus(Context& ctx) {
+  if (ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "history")) return ReplyHistory(ctx);
+  const bool as_text = ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "text");
+  if (ctx.args.size() > 1 && !as_text) return ctx.reply.Error(kSyntaxError);
+  const ClusterReport report = ctx.server->membership->admin.Report(UsesTls(ctx.session));
+  Entries entries = {{"cluster_id", std::to_string(report.cluster_id)},
+                     {"shard", report.shard},
+                     {"generation", report.generation},
+                     {"generation_id", std::to_string(report.generation_id)},
+                     {"state", report.state},
+                     {"raft_address", ToText(report.raft)},
+                     {"part", report.part},
+                     {"write_fault", report.write_fault},
+                     {"leader_address", ToText(report.leader_client)}};
+  // The field `sharded` tells a user who may not run SHARD STATUS that there can be other shards.
+  if (ctx.keyspace.slots().sharded()) entries.emplace(entries.begin() + 1, "sharded", "yes");
+  const metrics::Report stats = ctx.server->statistics->Collect(metrics::kInfoRaft);
+  const Entries figures = EntriesOf(stats.fields(metrics::kInfoRaft));
+  entries.insert(entries.begin(), figures.begin(), figures.end());
+  if (as_text) return ReplyText(ctx, report, entries);
+  ctx.reply.Map(entries.size() + 2);
+  for (const MapEntry& entry : entries) entry.Write(ctx.reply);
+  ctx.reply.Bulk("members");
+  ctx.reply.Array(report.members.size());
+  for (const MemberReport& member : report.members) ReplyMap(ctx.reply, EntriesOf(member));
+  ctx.reply.Bulk("snapshots");
+  ctx.reply.Array(report.snapshots.size());
+  for (const SnapshotReport& each : report.snapshots) ReplyMap(ctx.reply, EntriesOf(each));
+}
+
+// --- membership changes ---
+
+bool NodeIdArg(Context& ctx, std::string_view text, uint64_t* id) {
+  int64_t value = 0;
+  if (!RangeArg(ctx, text, 1, INT64_MAX, &value)) return false;
+  *id = static_cast<uint64_t>(value);
+  return true;
+}
+
+// Parses an optional FORCE as the last argument.
+bool ForceArg(Context& ctx, size_t at, bool* force) {
+  *force = ctx.args.size() > at;
+  if (!*force || (ctx.args.size() == at + 1 && EqualsIgnoreCase(ctx.args[at], "force"))) {
+    return true;
+  }
+  ctx.reply.Error(kSyntaxError);
+  return false;
+}
+
+void TransferLeader(Context& ctx) {
+  uint64_t id = 0;
+  if (ctx.args.size() > 2) return ReplyArityError(ctx, "raft.transfer_leader");
+  if (ctx.args.size() == 2 && !NodeIdArg(ctx, ctx.args[1], &id)) return;
+  ReplyChange(ctx, ctx.server->membership->admin.TransferLeader(id));
+}
+
+void NodeAdd(Context& ctx) {
+  uint64_t id = 0;
+  Address raft;
+  Address client;
+  if (ctx.args.size() > 5) return ctx.reply.Error(kSyntaxError);
+  if (!NodeIdArg(ctx, ctx.args[2], &id) || !AddressArg(ctx, ctx.args[3], &raft)) return;
+  if (ctx.args.size() == 5 && !AddressArg(ctx, ctx.args[4], &client)) return;
+  ReplyChange(ctx, ctx.server->membership->admin.AddNode(id, raft, client));
+}
+
+void NodePromote(Context& ctx) {
+  uint64_t id = 0;
+  bool force = false;
+  if (!NodeIdArg(ctx, ctx.args[2], &id) || !ForceArg(ctx, 3, &force)) return;
+  ReplyChange(ctx, ctx.server->membership->admin.PromoteNode(id, force));
+}
+
+void NodeRemove(Context& ctx) {
+  uint64_t id = 0;
+  bool force = false;
+  if (!NodeIdArg(ctx, ctx.args[2], &id) || !ForceArg(ctx, 3, &force)) return;
+  ReplyChange(ctx, ctx.server->membership->admin.RemoveNode(id, force));
+}
+
+void NodeAddress(Context& ctx) {
+  uint64_t id = 0;
+  Address raft;
+  if (!NodeIdArg(ctx, ctx.args[2], &id) || !AddressArg(ctx, ctx.args[3], &raft)) return;
+  ReplyChange(ctx, ctx.server->membership->admin.SetAddress(id, raft));
+}
+
+void NodeReplace(Context& ctx) {
+  uint64_t id = 0;
+  Address raft;
+  if (ctx.args.size() > 4) return ctx.reply.Error(kSyntaxError);
+  if (!NodeIdArg(ctx, ctx.args[2], &id)) return;
+  if (ctx.args.size() == 4 && !AddressArg(ctx, ctx.args[3], &raft)) return;
+  ReplyChange(ctx, ctx.server->membership->identity.Replace(id, raft));
+}
+
+bool NodeListArgs(Context& ctx, std::vector<Address>* nodes) {
+  constexpr size_t kNodesMax = 64;
+  if (ctx.args.size() > kNodesMax) {
+    ctx.reply.Error(kSyntaxError);
+    return false;
+  }
+  for (size_t i = 2; i < ctx.args.size(); ++i) {
+    if (!AddressArg(ctx, ctx.args[i], &nodes->emplace_back())) return false;
+  }
+  return true;
+}
+
+void ClusterInit(Context& ctx) {
+  std::vector<Address> others;
+  if (!NodeListArgs(ctx, &others)) return;
+  const ClusterReport report = ctx.server->membership->admin.Report(UsesTls(ctx.session));
+  if (report.cluster_id == 0)
+    return ReplyChange(ctx, ctx.server->membership->identity.Create(others));
+  ReplyMap(ctx.reply,
+           {{"cluster_id", std::to_string(report.cluster_id)}, {"node_id", report.node_id}},
+           /*further=*/1);
+  ctx.reply.Bulk("members");
+  ctx.reply.Array(report.members.size());
+  for (const MemberReport& member : report.members) {
+    ctx.reply.Integer(static_cast<int64_t>(member.id));
+  }
+}
+
+void ClusterJoin(Context& ctx) {
+  std::vector<Address> contacts;
+  if (!NodeListArgs(ctx, &contacts)) return;
+  ReplyChange(ctx, ctx.server->membership->identity.Join(contacts));
+}
+
+void IdentityCall(Context& ctx) {
+  const Result<std::string> reply = ctx.server->membership->admin.Call(ctx.args[1]);
+  reply.ok() ? ctx.reply.Bulk(*reply) : ReplyChange(ctx, reply.status());
+}
+
+// --- poison records ---
+
+void VoidRecord(Context& ctx) { ReplyChange(ctx, ctx.server->membership->admin.Void(ctx.args[1])); }
+
+void Unban(Context& ctx) {
+  const std::string_view args[] = {kUnbanCommand, ctx.args[1]};
+  ctx.reply.buffer() += ctx.server->keyspace->Write(0, args);
+}
+
+// --- traced requests ---
+
+void Trace(Context& ctx) {
+  const std::vector<TraceLine> lines = FindTrace(ctx.args[1]);
+  ctx.reply.Array(lines.size());
+  for (const TraceLine& line : lines) {
+    ReplyMap(ctx.reply, {{"unix_us", line.unix_us}, {"module", line.module}, {"line", line.text}});
+  }
+}
+
+constexpr CommandSpec kRaftClusterSubcommands[] = {
+    Help("7.0.0"),
+    Spec("init", ClusterInit, -2, kWithData | kLoading, kNoKeys,
+         {"[host:port...]", "7.0.0", kReplicated, "Founds a cluster of blank nodes."},
+         {.for_recovery = true}),
+    Spec("join", ClusterJoin, -3, kWithData | kLoading, kNoKeys,
+         {"host:port...", "7.0.0", kReplicated, "Makes this blank node a member of a cluster."},
+         {.for_recovery = true}),
+};
+
+constexpr CommandSpec kNodeSubcommands[] = {
+    Spec("add", NodeAdd, -4, kWithData | kLoading, kNoKeys,
+         {"id host:port [client-host:port]", "7.0.0", kReplicated, "Adds a node to the cluster."},
+         {.audited = {2, 2, 1}}),
+    Spec(
+        "address", NodeAddress, 4, kWithData | kLoading, kNoKeys,
+        {"id host:port", "7.0.0", kReplicated, "Sets the raft address of a member that has moved."},
+        {.for_recovery = true}),
+    Help("7.0.0"),
+    Spec("promote", NodePromote, -3, kWithData | kLoading, kNoKeys,
+         {"id [FORCE]", "7.0.0", kReplicated, "Lets a learner vote."}, {.audited = {2, 2, 1}}),
+    Spec("remove", NodeRemove, -3, kWithData | kLoading, kNoKeys,
+         {"id [FORCE]", "7.0.0", kReplicated, "Removes a node from the cluster permanently."},
+         {.audited = {2, 2, 1}}),
+    Spec("replace", NodeReplace, -3, kWithData | kLoading, kNoKeys,
+         {"id [host:port]", "7.0.0", kReplicated, "Gives the place of a member to another disk."}),
+};
+
+constexpr CommandSpec kRaftCommands[] = {
+    Spec("raft.call", IdentityCall, 2, kWithData | kLoading, kNoKeys,
+         {"request", "7.0.0", kReplicated,
+          "Serves kiwi-ctl create and recover on a node without a raft port."},
+         {.for_recovery = true}),
+    Container("raft.cluster", kRaftClusterSubcommands, "7.0.0", "Founds or joins a cluster."),
+    Container("raft.node", kNodeSubcommands, "7.0.0", "Changes the members of the cluster."),
+    Spec("raft.status", RaftStatus, -1, kAtOnce, kNoKeys,
+         {"[TEXT | HISTORY]", "7.0.0", "O(N) where N is the number of members",
+          "Answers role, term, leader, members and the positions of the log, with TEXT as lines "
+          "for people; with HISTORY, the last while of key figures."},
+         {.tips = "nondeterministic_output"}),
+    Spec("raft.trace", Trace, 2, kAtOnce, kNoKeys,
+         {"trace-id", "7.0.0", "O(N) where N is the number of lines kept, at most 8192",
+          "Returns this node's latest log lines about the requests with a trace id."},
+         {.tips = "nondeterministic_output"}),
+    Spec("raft.transfer_leader", TransferLeader, -1, kWithData | kLoading, kNoKeys,
+         {"[id]", "7.0.0", kReplicated,
+          "Hands the leadership to another voter; answers once that has happened."},
+         {.audited = {1, 1, 1}}),
+    Spec("raft.unban", Unban, 2, kWithData, kNoKeys,
+         {"index:record", "7.0.0", kReplicated, "Allows the call of a voided record again."}),
+    Spec("raft.void", VoidRecord, 2, kWithData | kLoading, kNoKeys,
+         {"index:record", "7.0.0", kReplicated,
+          "Skips the record at which this leader is stuck, although a node may have finished it."},
+         {.for_recovery = true}),
+};
+
+// --- ROLE, FAILOVER and REPLICAOF ---
+
+void Role(Context& ctx) {
+  const ClusterState cluster = ctx.server->describe_cluster().For(UsesTls(ctx.session));
+  resp::ReplyWriter& reply = ctx.reply;
+  const ClusterNode* const leader = cluster.leader();
+  const ClusterNode* const self = cluster.self();
+  const auto offset = self != nullptr ? static_cast<int64_t>(self->offset) : 0;
+  if (!cluster.leads()) {
+    reply.Array(5);
+    reply.Bulk("slave");
+    reply.Bulk(leader != nullptr ? leader->host : "");
+    reply.Integer(leader != nullptr ? leader->port : 0);
+    reply.Bulk(cluster.ok ? "connected" : "connect");
+    reply.Integer(offset);
+    return;
+  }
+  std::vector<const ClusterNode*> replicas;
+  for (const ClusterNode& node : cluster.nodes) {
+    if (!node.leader && !node.failed && node.reachable()) replicas.push_back(&node);
+  }
+  reply.Array(3);
+  reply.Bulk("master");
+  reply.Integer(offset);
+  reply.Array(replicas.size());
+  for (const ClusterNode* node : replicas) {
+    reply.Array(3);
+    reply.Bulk(node->host);
+    reply.BulkInteger(node->port);
+    reply.BulkInteger(static_cast<int64_t>(node->offset));
+  }
+}
+
+struct FailoverTarget {
+  std::string_view host;  // Empty for any voter that is up to date.
+  int64_t port = 0;
+};
+
+void Failover(Context& ctx) {
+  if (ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "abort")) {
+    return ctx.reply.Error("ERR No failover in progress.");
+  }
+  FailoverTarget target;
+  ArgParser parser(ctx.args, 1);
+  while (parser.More()) {
+    if (target.host.empty() && parser.Eat("to", 2)) {
+      target.host = parser.Next();
+      target.port = parser.Int();
+    } else if (parser.Eat("timeout", 1)) {
+      parser.Require(parser.Int() > 0, "ERR FAILOVER timeout must be greater than 0");
+    } else if (!parser.Eat("force")) {
+      parser.Reject();
+    }
+  }
+  if (!parser.Check(ctx)) return;
+  const ClusterState cluster = ctx.server->describe_cluster().For(UsesTls(ctx.session));
+  if (!cluster.leads()) {
+    return ctx.reply.Error("ERR FAILOVER is not valid when server is a replica.");
+  }
+  if (cluster.nodes.size() < 2) {
+    return ctx.reply.Error("ERR FAILOVER requires connected replicas.");
+  }
+  uint64_t id = 0;
+  for (const ClusterNode& node : cluster.nodes) {
+    if (!node.leader && node.host == target.host && node.port == target.port) id = node.node;
+  }
+  if (id == 0 && !target.host.empty()) {
+    return ctx.reply.Error("ERR FAILOVER target HOST and PORT is not a replica.");
+  }
+  ReplyChange(ctx, ctx.server->membership->admin.TransferLeader(id));
+}
+
+void ReplicaOf(Context& ctx) {
+  if (EqualsIgnoreCase(ctx.args[1], "no") && EqualsIgnoreCase(ctx.args[2], "one")) {
+    return ctx.reply.Ok();  // Kiwi never replicates from outside its cluster.
+  }
+  int64_t port = 0;
+  if (!ParseInt64(ctx.args[2], &port) || port < 0 || port > UINT16_MAX)
+    return ctx.reply.Error("ERR Invalid master port");
+  ctx.reply.Error(
+      "ERR Kiwi replicates within its own cluster only: RAFT.CLUSTER JOIN makes this node a member "
+      "of another one, and RAFT.TRANSFER_LEADER changes the leader");
+}
+
+constexpr uint32_t kRoleChange = kAdmin | kNoScript | kNoAsyncLoading;
+
+constexpr CommandSpec kReplicationCommands[] = {
+    Spec("role", Role, 1, kNoScript | kLoading | kStale | kFast, kNoKeys,
+         {"", "2.8.12", "O(1)", "Answers the replication role."},
+         {.categories = kCatAdmin | kCatDangerous}),
+    Spec("failover", Failover, -1, kAdmin | kNoScript | kStale | kNoMulti, kNoKeys,
+         {"[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]", "6.2.0", "O(1)",
+          "Hands the leadership to another node; returns once that has happened."}),
+    Spec("replicaof", ReplicaOf, 3, kRoleChange | kStale, kNoKeys,
+         {"(host port | NO ONE)", "5.0.0", "O(1)",
+          "Refused but for NO ONE: nodes replicate within their cluster."}),
+    Spec("slaveof", ReplicaOf, 3, kRoleChange | kStale, kNoKeys,
+         {"(host port | NO ONE)", "1.0.0", "O(1)",
+          "Refused but for NO ONE: nodes replicate within their cluster."}),
+};
+
+}  // namespace
+
+Family ReplicationCommands() { return {Group::kServer, kReplicationCommands}; }
+Family RaftCommands() { return {Group::kRaft, kRaftCommands}; }
+
+}  // namespace kiwi::commands

@@ -1,0 +1,511 @@
+#include "cluster/membership/identity_service.h"
+
+#include <algorithm>
+#include <chrono>
+#include <thread>
+#include <utility>
+
+#include "base/host.h"
+#include "base/log.h"
+#include "base/random.h"
+#include "cluster/membership/impl.h"
+#include "net/resolver.h"
+#include "raft/identity/admission.h"
+
+namespace kiwi::membership {
+namespace {
+
+using identity::AddressOf;
+using identity::NodeView;
+using identity::State;
+using identity::Ticket;
+
+constexpr int64_t kGreetingIntervalNs = 200 * kNsPerMs;
+// A blank node waits kListenNs for calls from an existing cluster before it bootstraps a new one. It remembers such a
+// caller for kCallerNs, which is longer than a restart takes.
+constexpr int64_t kListenNs = 500 * kNsPerMs;
+constexpr int64_t kCallerNs = 5000 * kNsPerMs;
+constexpr int64_t kFirstTicketNs = 3000 * kNsPerMs;
+constexpr int64_t kJoinNs = 20'000 * kNsPerMs;
+constexpr int64_t kRestartNs = 2000 * kNsPerMs;
+constexpr int64_t kConditionLogNs = 5000 * kNsPerMs;
+constexpr std::chrono::milliseconds kJoinPause{100};
+constexpr std::chrono::milliseconds kReplyPause{20};  // Lets a reply leave before the restart.
+
+constexpr auto kEntropy = [] { return EntropySeed(); };
+
+Status Restarting() { return {StatusCode::kBusy, "the node is restarting with a new ticket"}; }
+
+Result<std::string> AsReply(const Status& status) {
+  if (status.ok()) return std::string();
+  return status;
+}
+
+// Returns the request's name in the audit log, or "" if it is not audited: routine requests and later file pieces.
+std::string_view AuditedName(const identity::Request& request) {
+  if (const auto* const read = std::get_if<identity::ReadStaged>(&request))
+    return read->offset == 0 ? "read-data" : "";
+  if (std::holds_alternative<identity::ReadShared>(request) ||
+      std::holds_alternative<identity::ReadUsers>(request))
+    return "read-users";
+  if (std::holds_alternative<identity::Adopt>(request)) return "adopt";
+  if (std::holds_alternative<identity::Bar>(request)) return "bar";
+  return std::holds_alternative<identity::Waive>(request) ? "waive" : "";
+}
+
+std::string ClientAddresses(const NodeView& node) {
+  std::string addresses;
+  for (const raft::Member& member : node.membership.members) {
+    const int port = member.ClientPort(/*tls=*/false);
+    if (member.id == node.self.id || port == 0) continue;
+    addresses += (addresses.empty() ? "" : ", ") + member.client_host + ":" + std::to_string(port);
+  }
+  return addresses;
+}
+
+// Returns true for a removed node of a NodeSet. Such a node asks to join again, because its pod comes back
+// with its old volume if the set shrinks and then grows.
+bool AsksAgain(const LocalNode& local, const NodeView& self) {
+  return self.removed && local.cluster->set().enabled();
+}
+
+// Returns the member at the address of a node that asks to join, or null. A node that has lost its data may
+// have forgotten its host name, and then asks with its numeric address. The DNS lookups block.
+const raft::Member* FindAsker(const raft::Membership& membership, const NodeView& node) {
+  for (const Address& address : {AddressOf(node.self), node.peers.listed_as}) {
+    const raft::Member* const known = identity::FindMember(membership, address);
+    if (known != nullptr && address.port != 0) return known;
+  }
+  for (const raft::Member& known : membership.members) {
+    if (known.raft_port != node.self.raft_port) continue;
+    const Result<net::HostAddresses> found = net::LookUpHost(known.raft_host);
+    if (found.ok() && std::ranges::count(*found, node.self.raft_host) != 0) return &known;
+  }
+  return nullptr;
+}
+
+}  // namespace
+
+IdentityService::IdentityService(const LocalNode& local, const raft::Member& self,
+                                 identity::Peers peers, acl::AuditLog* audit)
+    : local_(local),
+      self_(local.cluster != nullptr ? local.cluster->self() : self),
+      peers_(std::move(peers)),
+      audit_(audit) {
+  if (local_.cluster == nullptr) return;
+  remote_.emplace(&local_.cluster->transport().calls(), &local_.cluster->stopping());
+  local_.cluster->transport().calls().SetCallee(raft::CallService::kIdentity, this);
+}
+
+void IdentityService::Start(std::function<void()> restart) {
+  restart_ = std::move(restart);
+  started_ns_ = local_.clock->MonotonicNs();
+  const NodeView self = OwnView();
+  seeks_ticket_ =
+      self.blank() && (peers_.bootstrap || (peers_.may_add && !self.peers.listed.empty()));
+  if (self.barred_by != 0) local_.Retire();
+  if (self.blank() && !remote_) (void)Enter(self);
+  UpdateGate(self);
+}
+
+bool IdentityService::ExpectsRestart() const {
+  return restarting_ ||
+         (seeks_ticket_ && local_.clock->MonotonicNs() - started_ns_ < kFirstTicketNs);
+}
+
+// --- This node's view ---
+
+identity::Peers IdentityService::CurrentPeers() const {
+  identity::Peers peers = peers_;
+  if (local_.cluster == nullptr) return peers;
+  for (std::string& host : local_.cluster->set().Hosts()) {
+    if (host != self_.raft_host) peers.listed.push_back({std::move(host), self_.raft_port});
+  }
+  return peers;
+}
+
+NodeView IdentityService::OwnView() const {
+  NodeView view = local_.engine->Describe(self_);
+  view.peers = CurrentPeers();
+  view.removed = local_.cluster != nullptr && local_.cluster->removed();
+  MutexLock lock(mu_);
+  if (local_.clock->MonotonicNs() < caller_until_ns_) view.caller = caller_;
+  if (local_.clock->MonotonicNs() < called_until_ns_) view.called_as = called_as_;
+  return view;
+}
+
+void IdentityService::NoteCalledAs(uint32_t shard) {
+  MutexLock lock(mu_);
+  called_as_ = shard;
+  called_until_ns_ = local_.clock->MonotonicNs() + kCallerNs;
+}
+
+NodeView IdentityService::View() const {
+  NodeView view = OwnView();
+  if (shard_view_) view.shard = shard_view_(view.disk == identity::Disk::kIntact);
+  return view;
+}
+
+void IdentityService::UpdateGate(const NodeView& self) {
+  MutexLock lock(mu_);
+  identity::Condition now = self.blank() ? blank_ : identity::ConditionOf(self);
+  if (AsksAgain(local_, self) && self.barred_by == 0)
+    now = {State::kBarred, "the cluster has removed this node, which asks again: " + blank_.reason,
+           blank_.advice};
+  if (const std::string others = self.removed ? ClientAddresses(self) : ""; !others.empty())
+    now.reason += " (its members serve clients at " + others + ")";
+  if (restarting_ && now.state != State::kBarred)
+    now = {State::kWaiting, "this node restarts as a member"};
+  local_.gate->Set(request::ClientGate::kIdentity, now);
+  const int64_t now_ns = local_.clock->MonotonicNs();
+  if (now == logged_ || (now.state == logged_.state && now_ns - logged_ns_ < kConditionLogNs))
+    return;
+  logged_ = now;
+  logged_ns_ = now_ns;
+  if (now.state == State::kServing) {
+    KIWI_LOG(kInfo, "received the cluster's data, accepting clients node={}", self.self.id);
+  } else {
+    KIWI_LOG(kWarn, "refusing clients state=\"{}\"", now.ToString());
+  }
+}
+
+void IdentityService::Maintain() {
+  const NodeView self = OwnView();
+  UpdateGate(self);
+  if (!remote_ || restarting_) return;
+  if (!self.blank() && !AsksAgain(local_, self)) return Greet(self);
+  // Do not contact other nodes while a recovery uploads a file to this one: a hung peer would block the admin thread,
+  // which also stores each piece of the file.
+  if (local_.clock->MonotonicNs() < staging_until_ns_ || entering_.exchange(true)) return;
+  const bool posted = local_.cluster->admin().Post([this] {
+    if (!restarting_) (void)Enter(OwnView());
+    entering_ = false;
+  });
+  if (!posted) entering_ = false;
+}
+
+// --- Contact with other nodes ---
+
+void IdentityService::Greet(const NodeView& self) {
+  const int64_t now_ns = local_.clock->MonotonicNs();
+  if (self.removed || now_ns < next_greeting_ns_) return;
+  next_greeting_ns_ = now_ns + kGreetingIntervalNs;
+  for (const raft::Member& member : self.membership.members) {
+    if (member.id == self.self.id || IsConnected(local_.cluster->transport(), member.id)) continue;
+    remote_->Send(AddressOf(member), member.id, identity::Hello{self},
+                  [this](const Result<std::string>& reply) {
+                    if (const auto other = reply.ok() ? Decode<NodeView>(*reply) : std::nullopt)
+                      Meet(*other);
+                  });
+  }
+}
+
+// Reacts to another node's description of itself. Runs on the transport's thread, so disk work is posted to the admin
+// thread. If that thread's queue is full, the next Hello retries.
+void IdentityService::Meet(const NodeView& other) {
+  const NodeView self = OwnView();
+  if (identity::OfferedRecord(self, other) != nullptr) {
+    local_.cluster->admin().Post([this, at = AddressOf(other.self)] { (void)TakeRecordOf(at); });
+  } else if (const auto newest = identity::NewestKnown(other); identity::IsBarredBy(self, newest)) {
+    local_.Retire();
+    local_.cluster->admin().Post([this, newest] { (void)Bar(newest); });
+  } else if (identity::IsCaller(self, other)) {
+    MutexLock lock(mu_);
+    caller_ = AddressOf(other.self);
+    caller_until_ns_ = local_.clock->MonotonicNs() + kCallerNs;
+  }
+}
+
+void IdentityService::OnCall(raft::CallMessage message, Reply reply) {
+  std::optional<identity::Request> request = Decode<identity::Request>(message.body);
+  if (!request) {
+    return reply(EncodeIdentityReply(Status(StatusCode::kSerialization, "a request is malformed")));
+  }
+  // Answer Hello on this thread, because two nodes' admin threads may each be waiting for the other's answer.
+  if (std::holds_alternative<identity::Hello>(*request))
+    return reply(EncodeIdentityReply(Serve(*request)));
+  const bool posted = local_.cluster->admin().Post(
+      [this, reply, request = *std::move(request)] { reply(EncodeIdentityReply(Serve(request))); });
+  if (!posted) reply(EncodeIdentityReply(Status(StatusCode::kBusy, "too many requests wait")));
+}
+
+std::vector<Result<std::string>> IdentityService::CallEach(std::span<const Address> addresses,
+                                                           const identity::Request& request) {
+  if (addresses.size() == 1 && addresses.front() == AddressOf(self_)) return {Serve(request)};
+  if (remote_) return remote_->CallEach(addresses, request);
+  return {addresses.size(), local_.RequireCluster().status()};
+}
+
+Result<std::string> IdentityService::Serve(const identity::Request& request) {
+  if (const std::string_view name = AuditedName(request); !name.empty() && !OwnView().blank()) {
+    audit_->AddRecovery(name);
+    KIWI_LOG(kInfo, "serving a request of a recovery request={}", name);
+  }
+  if (const auto* const adopt = std::get_if<identity::Adopt>(&request))
+    return AsReply(Take(adopt->ticket));
+  if (restarting_) return Restarting();
+  if (const auto* const hello = std::get_if<identity::Hello>(&request)) {
+    if (hello->from && remote_) Meet(*hello->from);
+    // Start accepting clients before replying: a caller that sees data in this view reports that the node serves.
+    NodeView view = View();
+    if (!local_.gate->open()) UpdateGate(view);
+    if (hello->whole_record && view.record) view.record = local_.engine->identity().ticket;
+    if (restarting_) return Restarting();  // view.record may already be that of the next start.
+    return Encode(view);
+  }
+  if (const auto* const ask = std::get_if<identity::Ask>(&request)) return Admit(ask->from);
+  if (const auto* const bar = std::get_if<identity::Bar>(&request)) {
+    return AsReply(bar->IsStaleFor(OwnView())
+                       ? Invalid("another recovery has ended the generation of this plan")
+                       : Bar(bar->successor));
+  }
+  if (const auto* const check = std::get_if<identity::CheckRestart>(&request))
+    return CheckRestart(check->needs_keys);
+  if (std::holds_alternative<identity::ReadUsers>(request)) return local_.engine->ReadUsers();
+  if (std::holds_alternative<identity::Waive>(request))
+    return AsReply(waive_ ? waive_() : Invalid("the node is no part of a shard"));
+  if (std::holds_alternative<identity::ReadShared>(request))
+    return read_shared_ ? read_shared_() : AsReply(Invalid("the node is no part of a shard"));
+  return Stage(request);
+}
+
+// --- This node's disk ---
+
+Status IdentityService::Enter(const NodeView& self) {
+  const std::vector<identity::Surveyed> contacts =
+      identity::Survey(*this, identity::ContactsOf(self), {self});
+  const auto offer = std::ranges::find_if(contacts, [&self](const identity::Surveyed& contact) {
+    return contact.view && identity::OfferedRecord(self, *contact.view) != nullptr;
+  });
+  identity::Step step = identity::NextStep(self, contacts);
+  Status status(StatusCode::kBusy, step.condition.reason);
+  if (offer != contacts.end()) {
+    status = TakeRecordOf(offer->address);
+    step.condition = {State::kBlank, std::string(status.message())};
+  } else if (step.action == identity::Step::Action::kAsk) {
+    status = AskForTicket(self, step.leader);
+    step.condition.reason += " (" + std::string(status.message()) + ")";
+    if (status.code() == StatusCode::kInvalidArgument)
+      step.condition.advice = identity::Advice::kAdd;
+  } else if (step.action == identity::Step::Action::kFound &&
+             local_.clock->MonotonicNs() - started_ns_ >= kListenNs) {
+    status = Found(OwnView(), contacts, /*automatic=*/true);
+    step.condition = {State::kBlank, std::string(status.message()), identity::Advice::kCreate};
+  }
+  MutexLock lock(mu_);
+  if (!status.ok()) blank_ = std::move(step.condition);
+  return status;
+}
+
+Status IdentityService::TakeRecordOf(const Address& founder) {
+  if (restarting_) return Restarting();
+  const auto other = identity::Survey(*this, {&founder, 1}, {.whole_record = true}).front().view;
+  const Ticket* const record = other ? identity::OfferedRecord(OwnView(), *other) : nullptr;
+  if (record != nullptr) return Take(*record);
+  return {StatusCode::kBusy, founder.ToString() + " no longer offers its founding record"};
+}
+
+// Asks the leader to admit this node. That changes the membership, so first check that this node could restart.
+Status IdentityService::AskForTicket(NodeView self, const Address& leader) {
+  MutexLock lock(ask_mu_);
+  if (restarting_) return Restarting();
+  KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
+  self.peers.cluster_enabled = start.peers.cluster_enabled;
+  self.peers.bootstrap = start.peers.bootstrap;
+  KIWI_ASSIGN_OR_RETURN(const std::string reply, Call(leader, identity::Ask{std::move(self)}));
+  const std::optional<Ticket> ticket = Decode<Ticket>(reply);
+  return ticket ? Take(*ticket) : Invalid("a ticket is malformed");
+}
+
+Status IdentityService::Found(const NodeView& self, std::span<const identity::Surveyed> others,
+                              bool automatic) {
+  std::vector<identity::Surveyed> founders = {{.address = AddressOf(self.self), .view = self}};
+  for (const identity::Surveyed& other : others) {
+    if (!other.view || other.view->self != self.self) founders.push_back(other);
+  }
+  KIWI_ASSIGN_OR_RETURN(const Ticket record, identity::PlanFounding(founders, 0, 1, kEntropy));
+  // Only an operator may found a clone: clients of the original cluster may still be redirected to these addresses.
+  if (automatic && !record.staged.empty() && peers_.cluster_enabled)
+    return Invalid("with cluster-enabled yes, a clone is not founded automatically");
+  KIWI_LOG(kInfo, "founding a cluster cluster={} members={}", record.membership.cluster_id,
+           record.seats.size());
+  return identity::Deliver(*this, founders, record);
+}
+
+Status IdentityService::Create(std::vector<Address> others) {
+  if (restarting_) return Restarting();
+  const NodeView self = OwnView();
+  if (others.empty()) others = self.peers.listed;
+  return Found(self, identity::Survey(*this, others), /*automatic=*/false);
+}
+
+Status IdentityService::Join(const std::vector<Address>& contacts) {
+  KIWI_RETURN_IF_ERROR(local_.RequireCluster().status());
+  const int64_t deadline_ns = local_.clock->MonotonicNs() + kJoinNs;
+  while (!restarting_) {
+    NodeView self = OwnView();
+    if (!self.blank()) return Invalid("this node has data; only a blank node can join a cluster");
+    self.peers.listed = contacts;
+    self.peers.may_add = true;
+    self.peers.bootstrap = false;
+    Status asked = Enter(self);
+    if (asked.code() == StatusCode::kConfig) return Invalid(std::string(asked.message()));
+    if (asked.ok() || asked.code() == StatusCode::kInvalidArgument || local_.draining() ||
+        local_.clock->MonotonicNs() > deadline_ns) {
+      return asked;
+    }
+    std::this_thread::sleep_for(kJoinPause);
+  }
+  return Restarting();
+}
+
+Result<NextStart> IdentityService::ReadNextStart() const {
+  Result<NextStart> start = next_start_();
+  if (start.ok()) return start;
+  return Status(StatusCode::kConfig,
+                "it could not start again: " + std::string(start.status().message()));
+}
+
+Result<std::string> IdentityService::CheckRestart(bool needs_keys) const {
+  KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
+  KIWI_RETURN_IF_ERROR(local_.engine->CheckRoom());
+  if (needs_keys) KIWI_RETURN_IF_ERROR(start.keys->CheckHas(local_.engine->needed_keys()));
+  return Encode(start.peers);
+}
+
+Status IdentityService::Take(const Ticket& ticket) {
+  MutexLock lock(disk_mu_);
+  NodeView self = OwnView();
+  const datadir::Identity stored = local_.engine->identity();
+  if (restarting_) return stored.ticket == ticket ? Status() : Restarting();
+  if (identity::HasTaken(self, ticket)) return {};
+  // The ticket makes this node a member only at its next start, so check it against that start's configuration.
+  KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
+  self.peers = start.peers;
+  KIWI_RETURN_IF_ERROR(identity::CheckTicket(self, ticket));
+  // Reload the encryption keys: rotations do not reach a blank node, so the key that it read at start may be retired.
+  if (self.blank()) local_.engine->keys().Replace(*start.keys);
+  const datadir::Identity next = datadir::IdentityFor(self, local_.engine->configured_id(), ticket);
+  if (next.keeps_log() && !local_.engine->log_on_disk())
+    KIWI_RETURN_IF_ERROR(local_.engine->StageOwn());
+  KIWI_LOG(kInfo,
+           "taking a ticket, restarting as a member node={} cluster={} shard={} generation={}",
+           next.node_id, ticket.membership.cluster_id, ticket.membership.shard,
+           identity::GenerationNumber(ticket.membership.generation));
+  // SetIdentity may have stored the ticket even if it fails, so restart in either case.
+  restarting_ = true;
+  local_.Retire();
+  UpdateGate(self);
+  Status status = local_.engine->SetIdentity(next);
+  const bool posted = remote_ && local_.cluster->admin().Post([this] {
+    std::this_thread::sleep_for(kReplyPause);
+    restart_();
+  });
+  if (!posted) restart_();
+  return status;
+}
+
+Status IdentityService::Bar(const raft::Membership& successor) {
+  MutexLock lock(disk_mu_);
+  if (restarting_) return Restarting();
+  datadir::Identity barred = local_.engine->identity();
+  if (identity::IsBarredBy(OwnView(), successor)) barred.barred_by = successor.generation;
+  if (barred.barred_by == 0) return {};
+  local_.Retire();
+  Status status = local_.engine->SetIdentity(barred);
+  UpdateGate(OwnView());
+  return status;
+}
+
+Result<std::string> IdentityService::Stage(const identity::Request& request) {
+  MutexLock lock(disk_mu_);
+  if (restarting_) return Restarting();
+  if (const auto* const read = std::get_if<identity::ReadStaged>(&request))
+    return local_.engine->staged().Read(read->offset);
+  staging_until_ns_ = local_.clock->MonotonicNs() + kRestartNs;
+  const auto* const write = std::get_if<identity::WriteStaged>(&request);
+  const Status status = write != nullptr
+                            ? local_.engine->staged().Write(write->offset, write->bytes)
+                            : local_.engine->StageOwn();
+  Result<std::string> name = local_.engine->RefreshStaged();
+  KIWI_RETURN_IF_ERROR(status);
+  return name;
+}
+
+// --- Other nodes' disks ---
+
+Result<std::string> IdentityService::Admit(const NodeView& node) {
+  KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
+  if (!local_.node().is_leader()) return cluster->manager().NotLeader();
+  if (cluster->set().IsSurplus(node.self.raft_host)) {
+    return Status(StatusCode::kBusy, "the leader's raft.size-file allows only " +
+                                         std::to_string(cluster->set().size()) + " nodes");
+  }
+  raft::Membership membership = local_.node().membership();
+  membership.Put(self_);  // A leader that started alone may have no address in its record yet.
+  const raft::Member* const known = FindAsker(membership, node);
+  const bool running = known != nullptr && IsConnected(cluster->transport(), known->id);
+  KIWI_ASSIGN_OR_RETURN(Ticket ticket,
+                        identity::Admit(membership, self_.id, node, known, running, kEntropy));
+  if (known != nullptr && !IsNumericAddress(known->raft_host)) {
+    raft::Member named = *ticket.membership.Find(known->id);
+    named.raft_host = known->raft_host;
+    ticket.membership.Put(named);
+  }
+  KIWI_RETURN_IF_ERROR(Commit(ticket));
+  return Encode(ticket);
+}
+
+// Adds the node that `ticket` admits to the cluster as a learner, and puts the committed membership into `ticket`.
+Status IdentityService::Commit(Ticket& ticket) {
+  const raft::Member member = *ticket.membership.Find(ticket.seats.front().node);
+  KIWI_RETURN_IF_ERROR(local_.cluster->manager().PutLearner(member));
+  const std::string address = AddressOf(member).ToString();
+  audit_->AddAdmission(member.id, address);
+  KIWI_LOG(kInfo, "admitted a node as a learner node={} address={}", member.id, address);
+  if (!local_.cluster->has_secret()) {
+    KIWI_LOG(kWarn,
+             "without raft.secret, any process that reaches the raft port can join the "
+             "cluster and copy its data");
+  }
+  ticket.membership = local_.node().membership();
+  const raft::Member* const now = ticket.membership.Find(member.id);
+  if (now != nullptr && now->incarnation == member.incarnation) return {};
+  return {StatusCode::kBusy, "the membership has changed again"};
+}
+
+Status IdentityService::Replace(raft::NodeId id, Address address) {
+  KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
+  KIWI_RETURN_IF_ERROR(cluster->manager().PrepareToLose(id, /*force=*/false));
+  const raft::Membership membership = local_.node().membership();
+  const raft::Member* const known = membership.Find(id);
+  if (known == nullptr) return {StatusCode::kNotFound, "no " + Named(id)};
+  if (address.port == 0) address = AddressOf(*known);
+  // Wait up to kRestartNs for an answer, because the node may be restarting after it has asked to join by itself.
+  const int64_t deadline_ns = local_.clock->MonotonicNs() + kRestartNs;
+  std::optional<NodeView> node;
+  while (true) {
+    node = identity::Survey(*this, {&address, 1}).front().view;
+    if (node || local_.draining() || local_.clock->MonotonicNs() > deadline_ns) break;
+    std::this_thread::sleep_for(kJoinPause);
+  }
+  if (!node) {
+    return cluster->manager().PutLearner({.id = id,
+                                          .raft_host = address.host,
+                                          .raft_port = address.port,
+                                          .incarnation = identity::NewId(kEntropy)});
+  }
+  KIWI_ASSIGN_OR_RETURN(node->peers, identity::SurveyRestart(*this, address, /*needs_keys=*/false));
+  KIWI_ASSIGN_OR_RETURN(Ticket ticket,
+                        identity::Appoint(membership, self_.id, *node, id, kEntropy));
+  KIWI_RETURN_IF_ERROR(Commit(ticket));
+  const Status taken = Call(address, identity::Adopt{ticket}).status();
+  // A failed Adopt is fine if the node has meanwhile asked to join by itself, which gave it another incarnation.
+  const raft::Membership now = local_.node().membership();
+  const raft::Member* const seated = now.Find(id);
+  const bool asked =
+      seated != nullptr && seated->incarnation != ticket.membership.Find(id)->incarnation;
+  return taken.ok() || asked ? Status() : Status(StatusCode::kBusy, std::string(taken.message()));
+}
+
+}  // namespace kiwi::membership

@@ -1,0 +1,131 @@
+// Carries out the rules of src/raft/identity on a running node. It serves the requests of raft/identity/protocol.h,
+// sends Hello to disconnected members, lets a blank node join or bootstrap, and refuses clients while this
+// node's data may not be served (for example, while its disk is blank or barred).
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "base/mutex.h"
+#include "cluster/membership/local_node.h"
+#include "cluster/membership/remote_nodes.h"
+#include "commands/acl/audit_log.h"
+#include "raft/identity/admission.h"
+#include "raft/identity/protocol.h"
+
+namespace kiwi::membership {
+
+// The parts of the configuration that a restart would read: the peers and the encryption keys.
+struct NextStart {
+  identity::Peers peers;
+  std::shared_ptr<const storage::Keyring> keys;
+};
+
+// Thread-safe. Every node has one, also without a raft.port.
+class IdentityService final : private raft::Callee, private identity::Nodes {
+ public:
+  // `audit` must outlive the object. Create it before the transport starts, and destroy it after that has stopped.
+  IdentityService(const LocalNode& local, const raft::Member& self, identity::Peers peers,
+                  acl::AuditLog* audit);
+
+  // Call the four setters before Start. `view` returns NodeView::shard, and must not block. Its argument says whether
+  // the disk is intact.
+  void SetShardView(std::function<std::string(bool)> view) { shard_view_ = std::move(view); }
+  // `read` loads the configuration as a restart would, and fails if the server could not start with it. It may block.
+  void SetNextStart(std::function<Result<NextStart>()> read) { next_start_ = std::move(read); }
+  void SetWaiveHandler(std::function<Status()> waive) { waive_ = std::move(waive); }
+  void SetSharedReader(std::function<std::string()> read) { read_shared_ = std::move(read); }
+  // Call after the Raft node's Start, and before the transport's. `restart` requests a clean
+  // restart of the process.
+  void Start(std::function<void()> restart);
+  // Returns true while new clients should stay in the listen backlog, because a restart would soon
+  // disconnect them. This lasts at most a few seconds.
+  bool ExpectsRestart() const;
+  // Updates whether clients are refused, and contacts other nodes. Call ten times a second, on one thread. Never waits.
+  void Maintain();
+
+  // Records that another shard has called this blank node as a member of `shard`. Never waits.
+  void NoteCalledAs(uint32_t shard) KIWI_EXCLUDES(mu_);
+
+  const raft::Member& self() const { return self_; }
+  // Returns this node's description of itself, as other nodes and kiwi-ctl get it. Never waits for the disk.
+  identity::NodeView View() const;
+  // Returns the interface for calling other nodes. It serves calls to this node's own address directly.
+  identity::Nodes& nodes() { return *this; }
+
+  // The following methods wait for the disk and for other nodes. They return the errors of the RAFT
+  // commands.
+
+  Result<std::string> Serve(const identity::Request& request);
+  // Founds a cluster of this blank node and `others`.
+  Status Create(std::vector<Address> others);
+  // Makes this blank node a member of the contacts' cluster. Tries for 20 s.
+  Status Join(const std::vector<Address>& contacts);
+  // Makes the node at `address` the member `id`, so that the member's old disk no longer counts. If no node answers
+  // there, the member becomes a learner without a disk. Port 0 stands for the member's current address.
+  Status Replace(raft::NodeId id, Address address);
+
+ private:
+  void OnCall(raft::CallMessage message, Reply reply) override;
+  std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
+                                            const identity::Request& request) override;
+
+  identity::Peers CurrentPeers() const;
+  identity::NodeView OwnView() const KIWI_EXCLUDES(mu_);  // Without NodeView::shard.
+  void UpdateGate(const identity::NodeView& self) KIWI_EXCLUDES(mu_);
+  void Greet(const identity::NodeView& self);
+  void Meet(const identity::NodeView& other) KIWI_EXCLUDES(mu_);
+  Status Enter(const identity::NodeView& self) KIWI_EXCLUDES(mu_);
+  Status TakeRecordOf(const Address& founder);
+  Status AskForTicket(identity::NodeView self, const Address& leader) KIWI_EXCLUDES(ask_mu_);
+  Status Found(const identity::NodeView& self, std::span<const identity::Surveyed> others,
+               bool automatic);
+  Result<NextStart> ReadNextStart() const;
+  Result<std::string> CheckRestart(bool needs_keys) const;
+  Status Take(const identity::Ticket& ticket) KIWI_EXCLUDES(disk_mu_, mu_);
+  Status Bar(const raft::Membership& successor) KIWI_EXCLUDES(disk_mu_);
+  Result<std::string> Admit(const identity::NodeView& node);
+  Status Commit(identity::Ticket& ticket);
+  Result<std::string> Stage(const identity::Request& request) KIWI_EXCLUDES(disk_mu_);
+
+  const LocalNode local_;
+  const raft::Member self_;
+  const identity::Peers peers_;
+  acl::AuditLog* const audit_;
+  std::optional<RemoteNodes> remote_;  // Empty without a raft.port.
+  std::function<std::string(bool)> shard_view_;
+  std::function<Result<NextStart>()> next_start_ = [this] {
+    return NextStart{peers_, local_.engine->shared_keys()};
+  };
+  std::function<Status()> waive_;
+  std::function<std::string()> read_shared_;
+  std::function<void()> restart_;
+  int64_t started_ns_ = 0;
+  bool seeks_ticket_ = false;  // The node started blank, and needs no operator to become a member.
+  int64_t next_greeting_ns_ = 0;
+  std::atomic<bool> entering_{false};
+  std::atomic<int64_t> staging_until_ns_{0};
+  // The disk has an identity::Ticket, which makes the node a member at its restart.
+  std::atomic<bool> restarting_{false};
+
+  // Held from a request for a ticket until the ticket is taken, because a second admission would void the first.
+  Mutex ask_mu_;
+  Mutex disk_mu_;  // Serialises the changes of the identity file and of the staged file.
+  mutable Mutex mu_;
+  Address caller_ KIWI_GUARDED_BY(mu_);
+  int64_t caller_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
+  uint32_t called_as_ KIWI_GUARDED_BY(mu_) = 0;
+  int64_t called_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
+  identity::Condition blank_ KIWI_GUARDED_BY(mu_) = {identity::State::kBlank,
+                                                     "this node has no data"};
+  identity::Condition logged_ KIWI_GUARDED_BY(mu_);
+  int64_t logged_ns_ KIWI_GUARDED_BY(mu_) = 0;
+};
+
+}  // namespace kiwi::membership

@@ -1,0 +1,38 @@
+// The parts of this server that the identity service, the health check and the RAFT commands use.
+#pragma once
+
+#include "base/clock.h"
+#include "base/status.h"
+#include "cluster/membership/cluster.h"
+#include "request/admission.h"
+#include "request/dispatcher.h"
+#include "request/engine.h"
+
+namespace kiwi::membership {
+
+// The parts outlive every object that holds this struct.
+struct LocalNode {
+  request::Engine* engine = nullptr;
+  Cluster* cluster = nullptr;  // null without a raft.port
+  request::ClientGate* gate = nullptr;
+  const request::Dispatcher* dispatcher = nullptr;
+  Clock* clock = nullptr;
+
+  raft::Node& node() const { return engine->node(); }
+  // Returns true while the server shuts down.
+  bool draining() const { return dispatcher->draining(); }
+  // Permanently ends this node's part in its cluster. Never waits.
+  void Retire() const {
+    node().driver().Retire();
+    if (cluster != nullptr) cluster->Disconnect();
+  }
+  // Returns `cluster`, or kUnavailable if this node has no raft.port.
+  Result<Cluster*> RequireCluster() const {
+    if (cluster != nullptr) return cluster;
+    return Status(StatusCode::kUnavailable,
+                  "this node has no raft.port, where other nodes would reach it: set it in the "
+                  "configuration and restart the node");
+  }
+};
+
+}  // namespace kiwi::membership

@@ -1,0 +1,90 @@
+// Executes the RAFT commands that list and change members.
+#pragma once
+
+#include <functional>
+#include <vector>
+
+#include "base/address.h"
+#include "cluster/membership/health_check.h"
+#include "cluster/membership/identity_service.h"
+#include "cluster/membership/local_node.h"
+
+namespace kiwi::membership {
+
+struct MemberReport {
+  uint64_t id = 0;
+  Address raft;
+  Address client;
+  std::string role;        // "leader", "voter" or "learner".
+  bool connected = false;  // Always true for this node itself.
+  int64_t last_contact_ms =
+      -1;  // The time since its last message: 0 for this node, and -1 if unknown.
+  // Only the leader knows the following fields. Elsewhere they are empty or -1.
+  std::string state;  // "probe", "replicate" or "snapshot".
+  int64_t match = -1;
+  int64_t lag_entries = -1;
+  int64_t lag_ms = -1;  // The age of the oldest entry that the member lacks.
+};
+
+struct SnapshotReport {
+  uint64_t peer = 0;
+  bool sending = false;
+  uint64_t bytes_done = 0;
+  uint64_t bytes_estimated = 0;
+  int64_t started_unix_ms = 0;
+};
+
+struct ClusterReport {
+  uint64_t cluster_id = 0;
+  uint64_t shard = 0;
+  uint64_t generation = 0;
+  uint64_t generation_id = 0;
+  std::string state;  // identity::NameOf
+  Address raft;
+  uint64_t node_id = 0;
+  uint64_t leader_id = 0;  // 0 if no leader is known.
+  Address leader_client;
+  // How this node participates: "voter", "learner", "joining" (it lacks the cluster's data), "removed",
+  // "log_diverged" (it has committed entries that the leader lacks), or
+  // "log_maybe_truncated" (it may have lost acknowledged writes, and stays out of elections).
+  std::string part;
+  // The reason why this node cannot commit writes, if one is known.
+  std::string write_fault;
+  std::vector<MemberReport> members;
+  std::vector<SnapshotReport> snapshots;
+};
+
+// The class is thread-safe. The methods that change something may block. They return kNotLeader with the leader's
+// address, kBusy if a retry may succeed, and kAborted if the outcome is unknown. Other errors are final.
+class MembershipAdmin {
+ public:
+  // The pointers must outlive the object. `request_restart` asks for a clean restart of the process.
+  MembershipAdmin(const LocalNode& local, const HealthCheck* health, IdentityService* identity,
+                  std::function<void()> request_restart);
+
+  // Returns the state of the cluster for RAFT.STATUS. With `tls`, the addresses for clients are those of the TLS ports.
+  ClusterReport Report(bool tls);
+  // Transfers the leadership to `id`, or with 0 to the voter with the longest log. Waits until another node leads.
+  Status TransferLeader(uint64_t id);
+  // Adds a learner, which is promoted once it has caught up. If `client.port` is 0, the node announces its address.
+  Status AddNode(uint64_t id, const Address& raft, const Address& client);
+  // `force` allows a change that stalls the cluster for a while, but never one that leaves no reachable majority.
+  Status PromoteNode(uint64_t id, bool force);
+  Status RemoveNode(uint64_t id, bool force);
+  // Records the raft address of a member that cannot announce it itself.
+  Status SetAddress(uint64_t id, const Address& raft);
+  // Serves an encoded identity::Request on a node without a raft port.
+  Result<std::string> Call(std::string_view request);
+  // Skips (voids) the log record at `position`, given as INDEX:RECORD, which this leader is unable to apply.
+  Status Void(std::string_view position);
+
+ private:
+  void DescribeMembers(const raft::NodeStatus& status, bool tls, ClusterReport* report);
+
+  const LocalNode local_;
+  const HealthCheck* const health_;
+  IdentityService* const identity_;
+  const std::function<void()> request_restart_;
+};
+
+}  // namespace kiwi::membership

@@ -1,0 +1,196 @@
+#include "cluster/membership/peer_router.h"
+
+#include <utility>
+
+#include "base/fields.h"
+#include "base/log.h"
+#include "clients/pubsub/pubsub.h"
+#include "cluster/membership/health_check.h"
+#include "cluster/membership/impl.h"
+#include "datadir/log_summary.h"
+
+namespace kiwi::membership {
+namespace {
+
+// Returns true for messages that only a leader or a candidate sends.
+bool IsLeaderOrCandidateMessage(raft::MessageType type) {
+  using Type = raft::MessageType;
+  return type == Type::kAppend || type == Type::kHeartbeat || type == Type::kVote ||
+         type == Type::kPreVote || type == Type::kTimeoutNow;
+}
+
+}  // namespace
+
+// --- raft::Peers ---
+
+void PeerRouter::Send(raft::Message message) {
+  // A peer with a newer membership may have another log than the member that this node knows by that id.
+  // Send it only responses, so that this node never counts its votes or acknowledgements.
+  if (IsLeaderOrCandidateMessage(message.type) && parts_.addresses->IsNewer(message.to)) return;
+  parts_.transport->Send(std::move(message));
+}
+
+void PeerRouter::SendSnapshot(raft::Message message) { parts_.snapshots->Send(std::move(message)); }
+
+Status PeerRouter::Forward(raft::NodeId leader, std::string proposals) {
+  return parts_.transport->SendService(leader, kForwardKind, std::move(proposals));
+}
+
+void PeerRouter::AnswerForward(raft::NodeId origin, std::string answer) {
+  // Ignore a send error: the origin notices the broken stream, and stops waiting for the answer.
+  (void)parts_.transport->SendService(origin, kForwardAnswerKind, std::move(answer));
+}
+
+void PeerRouter::MembersChanged(const raft::Membership& changed) {
+  // A new node's first snapshot may have an older membership than the one that admitted it, so use the newer one.
+  const raft::Membership& membership = datadir::NewerMembership(changed, options_.remembered);
+  parts_.removal->OnMembership(membership);
+  parts_.addresses->SetMembership(membership, parts_.removal->removed());
+}
+
+void PeerRouter::BroadcastTime(int64_t leader_us) {
+  // Take the peers from the transport, because the caller holds the Raft node's lock. Send errors are ignored: a member
+  // that misses this message gets the next one.
+  for (const raft::PeerLinkStats& link : parts_.transport->stats()) {
+    (void)parts_.transport->SendService(link.id, kTimeKind, Encode(leader_us));
+  }
+}
+
+void PeerRouter::AskSynced(raft::NodeId peer, raft::LogIndex wanted) {
+  // The caller asks again if no answer arrives.
+  (void)parts_.transport->SendService(peer, kSyncedKind, Encode(wanted));
+}
+
+void PeerRouter::SendPoisonReport(raft::NodeId peer, const std::string& report) {
+  (void)parts_.transport->SendService(peer, kPoisonKind, report);
+}
+
+raft::LogIndex PeerRouter::WantedLogEnd() const { return parts_.snapshots->LowestServedIndex(); }
+
+void PeerRouter::LeaderChanged(bool leading) {
+  if (!leading) parts_.snapshots->CancelSending();
+}
+
+// --- raft::TransportHandler ---
+
+void PeerRouter::OnMessage(raft::Message&& message) {
+  parts_.node->driver().Step(std::move(message));
+}
+
+void PeerRouter::OnUnreachable(raft::NodeId peer) {
+  parts_.node->driver().Update([peer](raft::Core& core) { core.ReportUnreachable(peer); });
+}
+
+void PeerRouter::OnService(raft::NodeId from, raft::ServiceKind kind, std::string&& payload) {
+  switch (kind) {
+    case kForwardKind:
+      return parts_.node->proposer().OnForward(from, std::move(payload));
+    case kForwardAnswerKind:
+      return parts_.node->proposer().OnForwardAnswer(payload);
+    case kTimeKind:
+      return OnTime(from, payload);
+    case kRemovedKind:
+      return parts_.removal->OnRemovalNotice(from, payload);
+    case kMemberKind:
+      return parts_.addresses->OnRecord(from, payload);
+    case kHealthKind:
+      (void)parts_.transport->SendService(from, kHealthKind | raft::kServiceReply,
+                                          parts_.health->Answer(payload));
+      return;
+    case kHealthKind | raft::kServiceReply:
+      return parts_.health->OnAnswer(from, payload);
+    case pubsub::kPublishKind:
+    case pubsub::kSubscribersKind:
+    case pubsub::kBarrierKind:
+      return parts_.pubsub->OnMessage(from, kind, payload);
+    case kChecksumKind:
+      return parts_.checksums->OnMessage(from, payload);
+    case kPoisonKind:
+      return parts_.node->poison().OnReport(from, payload);
+    case kSyncedKind:
+      return OnSyncedRequest(from, payload);
+    case kSyncedKind | raft::kServiceReply:
+      return OnSyncedReply(from, payload);
+    case raft::kSnapshotRequestKind:
+    case raft::kSnapshotReplyKind:
+      return parts_.snapshots->OnService(from, kind, std::move(payload));
+    default:
+      KIWI_LOG(kWarn,
+               "ignored a message of an unknown kind, perhaps from a newer version from={} kind={}",
+               from, int{kind});
+  }
+}
+
+void PeerRouter::OnTime(raft::NodeId from, std::string_view payload) {
+  int64_t leader_us = 0;
+  if (!Get(&payload, &leader_us) || from != parts_.node->leader()) return;
+  parts_.node->running_clock().Heard(leader_us);
+}
+
+void PeerRouter::OnSyncedRequest(raft::NodeId from, std::string_view payload) {
+  raft::LogIndex wanted = 0;
+  if (!Get(&payload, &wanted)) return;
+  const raft::LogIndex synced = parts_.node->replicas().OwnSyncedIndex(wanted);
+  (void)parts_.transport->SendService(from, kSyncedKind | raft::kServiceReply, Encode(synced));
+}
+
+void PeerRouter::OnSyncedReply(raft::NodeId from, std::string_view payload) {
+  raft::LogIndex index = 0;
+  if (Get(&payload, &index)) parts_.node->replicas().OnSyncedReply(from, index);
+}
+
+void PeerRouter::OnServiceUp(raft::NodeId peer) {
+  parts_.node->proposer().Unblock();
+  parts_.pubsub->OnPeerUp(peer);
+  parts_.addresses->SendRecords(peer);
+  // Tell a removed peer of its removal: if it was down at the time, it has missed the leader's notice.
+  if (const raft::Membership now = parts_.node->membership(); WasRemoved(now, peer))
+    (void)parts_.transport->SendService(peer, kRemovedKind, Encode(now));
+}
+
+void PeerRouter::OnServiceDown(raft::NodeId peer, raft::ServiceEnd end) {
+  if (end == raft::ServiceEnd::kOurs) {
+    parts_.node->proposer().OnLinkDown(peer);
+    parts_.node->replicas().OnLinkDown(peer);
+    parts_.pubsub->OnPeerDown(peer);
+  } else {
+    parts_.addresses->OnPeerDisconnected(peer);
+    parts_.pubsub->OnPeerSilent(peer);
+  }
+  parts_.snapshots->OnServiceDown(peer, end);
+}
+
+void PeerRouter::OnToldRemoved(raft::NodeId by) { parts_.removal->OnRefused(by); }
+
+void PeerRouter::OnPeerIdentity(const raft::PeerIdentity& peer) {
+  if (peer.knows == options_.self.incarnation) parts_.removal->OnAccepted(peer.id);
+  parts_.addresses->AddIfNewer(peer);
+}
+
+// --- raft::SnapshotHost ---
+
+void PeerRouter::ReportSnapshot(raft::NodeId peer, bool success) {
+  parts_.node->driver().Update([=](raft::Core& core) { core.ReportSnapshot(peer, success); });
+}
+
+raft::LogIndex PeerRouter::FirstIndex() { return parts_.log->FirstIndex(); }
+
+Status PeerRouter::SnapshotStaged(raft::Message message,
+                                  std::unique_ptr<raft::SnapshotStage> stage) {
+  return parts_.node->driver().OfferSnapshot(std::move(message), std::move(stage));
+}
+
+// --- raft::SnapshotWire ---
+
+Status PeerRouter::Send(raft::NodeId to, raft::ServiceKind kind, std::string payload) {
+  if (kind == raft::kSnapshotRequestKind && parts_.addresses->IsNewer(to)) {
+    return {StatusCode::kNetwork, Named(to) + " has a newer membership"};
+  }
+  return parts_.transport->SendService(to, kind, std::move(payload));
+}
+
+size_t PeerRouter::Unsent(raft::NodeId to, raft::ServiceKind kind) {
+  return parts_.transport->service_unsent(to, kind);
+}
+
+}  // namespace kiwi::membership

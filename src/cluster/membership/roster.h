@@ -1,0 +1,61 @@
+// Describes the members of the cluster to clients, for CLUSTER, ROLE and INFO.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <optional>
+#include <string>
+
+#include "cluster/membership/local_node.h"
+#include "commands/core/cluster_state.h"
+
+namespace kiwi::membership {
+
+struct ClientAddress {
+  std::string host;
+  int port = 0;  // the TLS port if there is no plain one; 0 without a TCP port
+  int tls_port = 0;
+};
+
+ClientAddress ClientAddressOf(const raft::Member& member);
+
+struct LeaderChange {
+  ClientAddress from;
+  ClientAddress to;
+};
+
+class Roster {
+ public:
+  // `own` is the address at which clients reach this node. `sentinel_name` is the master name in SENTINEL commands.
+  Roster(const LocalNode& local, ClientAddress own, bool cluster_enabled,
+         std::string sentinel_name);
+
+  bool cluster_enabled() const { return cluster_enabled_; }
+  const std::string& sentinel_name() const { return sentinel_name_; }
+  // Sets this node's ports for clients, with the meanings that they have in ClientAddress. Thread-safe.
+  void SetOwnPorts(int port, int tls_port) {
+    own_port_ = port;
+    own_tls_port_ = tls_port;
+  }
+  // Returns the old and the new leader's address, once after each change of the leader. Call a few times per second, on
+  // one thread.
+  std::optional<LeaderChange> Maintain();
+  // Thread-safe.
+  commands::ClusterState Describe() const;
+
+ private:
+  ClientAddress AddressOf(raft::NodeId id) const;
+
+  const LocalNode local_;
+  raft::Node* const node_;
+  const std::string own_host_;
+  std::atomic<int> own_port_;
+  std::atomic<int> own_tls_port_;
+  const bool cluster_enabled_;
+  const std::string sentinel_name_;
+  // The last known leader. While there is no leader, clients see this one as failed, as in Redis.
+  mutable std::atomic<raft::NodeId> last_leader_{raft::kNoNode};
+  ClientAddress last_address_;  // of the last leader; used only by Maintain
+};
+
+}  // namespace kiwi::membership

@@ -1,0 +1,228 @@
+#include "cluster/shards/balancer/agent.h"
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+#include <vector>
+
+#include "base/fields.h"
+#include "base/log.h"
+#include "base/metrics/histogram.h"
+#include "cluster/shards/core/check_in.h"
+#include "cluster/shards/node/local_shard.h"
+#include "cluster/shards/plan/health.h"
+#include "keyspace/keyspace.h"
+
+namespace kiwi::shards {
+
+// --- VitalsMeter ---
+
+namespace {
+
+constexpr int64_t kCaughtUpLagMs = 1000;
+// On a node without writes, the last mean sync time stays valid for this long.
+constexpr int64_t kSyncMemoryNs = 10'000'000'000;
+
+}  // namespace
+
+FollowerVitals VitalsOfFollower(const membership::MemberReport& member) {
+  const bool heard = member.last_contact_ms >= 0 && member.last_contact_ms < kSilentMs;
+  return {.node = member.id,
+          .heard = heard,
+          .caught_up = heard && member.connected && member.state == "replicate" &&
+                       member.match > 0 && member.lag_ms <= kCaughtUpLagMs,
+          .lag_ms = static_cast<uint64_t>(std::max<int64_t>(0, member.lag_ms))};
+}
+
+void VitalsMeter::Refresh() {
+  Vitals vitals = measure_machine_();
+  vitals.sync_us = MeasureSyncUs();
+  const auto limit =
+      static_cast<uint64_t>(local_.keyspace->Get(&keyspace::KeyspaceOptions::maxmemory));
+  vitals.maxmemory = {limit, limit - std::min(limit, local_.keyspace->memory_bytes())};
+  // The planner counts all data of an evicting node as free room, so require that at least half
+  // of the data is evictable. A few keys with a TTL are not enough.
+  vitals.evicts = EvictableShare(*local_.keyspace) >= 0.5;
+  // Followers measure their slots too, because they may become the leader before the next Refresh.
+  std::vector<uint64_t> slot_bytes;
+  if (local_.store->state()->sharded()) slot_bytes = MeasureSlots(*local_.keyspace);
+  MutexLock lock(mu_);
+  measured_ = std::move(vitals);
+  slot_bytes_.swap(slot_bytes);
+}
+
+uint64_t VitalsMeter::MeasureSyncUs() {
+  const raft::LogWriter& writer = local_.node->log_writer();
+  metrics::HistogramSum total;
+  total.Add(writer.sync_times());
+  const int64_t now_ns = local_.clock->MonotonicNs();
+  if (total.count() > syncs_) {
+    sync_us_ = 1 + (total.sum_ns() - syncs_ns_) / (total.count() - syncs_) / 1000;
+    syncs_ = total.count();
+    syncs_ns_ = total.sum_ns();
+    synced_at_ns_ = now_ns;
+  } else if (now_ns - synced_at_ns_ > kSyncMemoryNs) {
+    sync_us_ = 0;
+  }
+  return std::max(sync_us_,
+                  static_cast<uint64_t>(std::max<int64_t>(0, writer.sync_age_ns())) / 1000);
+}
+
+Vitals VitalsMeter::Read() const {
+  Vitals vitals;
+  {
+    MutexLock lock(mu_);
+    vitals = measured_;
+  }
+  const membership::ClusterReport cluster = membership_.Report(/*tls=*/false);
+  vitals.fault = cluster.write_fault;
+  if (cluster.leader_id != cluster.node_id) return vitals;
+  for (const membership::MemberReport& member : cluster.members) {
+    if (member.id != cluster.node_id) vitals.followers.push_back(VitalsOfFollower(member));
+  }
+  for (const uint64_t bytes : ReadSizes().bytes) {
+    ++vitals.slots;
+    vitals.data_bytes += bytes;
+    vitals.largest_slot_bytes = std::max(vitals.largest_slot_bytes, bytes);
+  }
+  return vitals;
+}
+
+SlotSizes VitalsMeter::ReadSizes() const {
+  SlotSizes sizes{.slots = local_.store->state()->owned};
+  MutexLock lock(mu_);
+  // Report no slots before the first measurement. The planner waits until all slots are reported.
+  if (slot_bytes_.empty()) return {};
+  for (const auto [first, last] : sizes.slots.ranges()) {
+    sizes.bytes.insert(sizes.bytes.end(), slot_bytes_.begin() + first,
+                       slot_bytes_.begin() + last + 1);
+  }
+  return sizes;
+}
+
+// --- BalancerAgent ---
+
+namespace {
+
+constexpr int64_t kMeasurePeriodMs = 1000;
+constexpr int64_t kScoreHoldsNs = 3'000'000'000;
+
+const membership::MemberReport* FindMember(const membership::ClusterReport& cluster, uint64_t id) {
+  const auto member = std::ranges::find(cluster.members, id, &membership::MemberReport::id);
+  return member == cluster.members.end() ? nullptr : &*member;
+}
+
+Status CheckCaughtUp(const membership::ClusterReport& cluster, uint64_t id) {
+  const membership::MemberReport* const member = FindMember(cluster, id);
+  if (member != nullptr && (id == cluster.node_id || VitalsOfFollower(*member).caught_up))
+    return {};
+  return {StatusCode::kBusy, "node " + std::to_string(id) + " has not caught up"};
+}
+
+// Returns an error unless action.node is a learner, or action.successor is another voter and has caught up.
+Status CheckRemoval(const membership::ClusterReport& cluster, const Action& action) {
+  const membership::MemberReport* const member = FindMember(cluster, action.node);
+  if (member != nullptr && member->role == "learner") return {};
+  KIWI_RETURN_IF_ERROR(CheckCaughtUp(cluster, action.successor));
+  if (action.successor != action.node && FindMember(cluster, action.successor)->role != "learner") {
+    return {};
+  }
+  return {StatusCode::kBusy, "node " + std::to_string(action.successor) + " does not vote yet"};
+}
+
+}  // namespace
+
+BalancerAgent::BalancerAgent(const LocalShard& local, Collaborators collaborators)
+    : local_(local),
+      parts_(std::move(collaborators)),
+      meter_(local, parts_.membership, parts_.measure_machine) {
+  local_.bus->HandleOnLeader(Method::kBalancerAction,
+                             thread_.Handler(std::bind_front(&BalancerAgent::AnswerAction, this)));
+  local_.bus->HandleOnLeader(Method::kSlotSizes,
+                             thread_.Handler(std::bind_front(&BalancerAgent::AnswerSizes, this)));
+  local_.bus->Handle(Method::kSpareState,
+                     thread_.Handler(std::bind_front(&BalancerAgent::AnswerSpare, this)));
+  local_.bus->Handle(Method::kScore, [this](const std::string& request, const Bus::Reply& reply) {
+    NoteScore(request);
+    reply(std::string());
+  });
+}
+
+Status BalancerAgent::Start() {
+  if (local_.store->state()->sharded())
+    meter_.Refresh();  // Measure now, so that the first report already names the host.
+  return thread_.Start("kiwi-vitals", kMeasurePeriodMs, [this] {
+    if (local_.store->state()->sharded()) meter_.Refresh();
+  });
+}
+
+int BalancerAgent::score() const {
+  const int alone = ScoreAlone(vitals()).score;
+  const int64_t now_ns = local_.clock->MonotonicNs();
+  MutexLock lock(mu_);
+  return now_ns < told_until_ns_ ? std::min(alone, told_score_) : alone;
+}
+
+void BalancerAgent::NoteScore(const std::string& request) {
+  const int64_t now_ns = local_.clock->MonotonicNs();
+  MutexLock lock(mu_);
+  told_score_ = std::clamp(Decode<int>(request).value_or(100), 0, 100);
+  told_until_ns_ = now_ns + kScoreHoldsNs;
+}
+
+Result<std::string> BalancerAgent::AnswerSizes(const std::string& /*request*/) {
+  meter_.Refresh();
+  return Encode(meter_.ReadSizes());
+}
+
+Result<std::string> BalancerAgent::AnswerSpare(const std::string& /*request*/) {
+  const std::string refusal = WhyNoSpare(parts_.view());
+  if (!refusal.empty()) return Encode(SpareState{.refusal = refusal});
+  meter_.Refresh();
+  SpareState state = {.vitals = vitals()};
+  state.vitals.fault.clear();  // The fault only says that the node is blank.
+  return Encode(state);
+}
+
+Result<std::string> BalancerAgent::AnswerAction(const std::string& request) {
+  const std::optional<Action> action = Decode<Action>(request);
+  if (!action) return Status(StatusCode::kInvalidArgument, "this build does not know the action");
+  KIWI_LOG(kInfo, "carrying out an action of the balancer action={} description=\"{}\"",
+           action->name(), action->description);
+  KIWI_RETURN_IF_ERROR(local_.CheckServes());
+  KIWI_RETURN_IF_ERROR(CarryOut(*action));
+  return std::string();
+}
+
+Status BalancerAgent::CarryOut(const Action& action) {
+  if (action.kind == ActionKind::kMigrate) {
+    if (local_.store->state()->migrating())
+      return {StatusCode::kBusy, "the shard migrates already"};
+    return parts_.migration->Begin(action.target, action.slots);
+  }
+  membership::MembershipAdmin& admin = *parts_.membership;
+  const membership::ClusterReport cluster = admin.Report(/*tls=*/false);
+  if (!std::ranges::is_permutation(cluster.members, action.members, {},
+                                   &membership::MemberReport::id)) {
+    return {StatusCode::kBusy, "the shard's members have changed since the plan was made"};
+  }
+  switch (action.kind) {
+    case ActionKind::kAddLearner:
+      return admin.AddNode(local_.node->membership().last_id + 1,
+                           {action.spare.host, action.spare.port}, {});
+    case ActionKind::kPromote:
+      // Force the promotion, because it exceeds raft.replication-factor by one voter until the old voter is removed.
+      KIWI_RETURN_IF_ERROR(CheckCaughtUp(cluster, action.node));
+      return admin.PromoteNode(action.node, /*force=*/true);
+    case ActionKind::kRemove:
+      KIWI_RETURN_IF_ERROR(CheckRemoval(cluster, action));
+      return admin.RemoveNode(action.node, /*force=*/false);
+    case ActionKind::kTransferLeader:
+      KIWI_RETURN_IF_ERROR(CheckCaughtUp(cluster, action.node));
+      return admin.TransferLeader(action.node);
+    default:
+      return {};  // The other actions change only the directory.
+  }
+}
+
+}  // namespace kiwi::shards

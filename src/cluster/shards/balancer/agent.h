@@ -1,0 +1,105 @@
+// The balancer's agent on each node. It measures the node's vitals. On a shard's leader it also
+// carries out actions and lists the sizes of the slots, and on a blank node it says whether the
+// node could be a spare.
+//
+// Plans are based on reports, which may be stale. So the agent checks each action against the
+// shard's actual members.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "cluster/membership/membership_admin.h"
+#include "cluster/shards/core/report.h"
+#include "cluster/shards/migration/migrator.h"
+#include "cluster/shards/node/local_shard.h"
+#include "cluster/shards/plan/snapshot.h"
+
+namespace kiwi::shards {
+
+// Converts a leader's status of another member into the form that its report carries.
+FollowerVitals VitalsOfFollower(const membership::MemberReport& member);
+
+// Measures this node's vitals, and the sizes of its slots. Refresh does all work that may block, so
+// that a busy keyspace or a hung disk delays no report.
+class VitalsMeter {
+ public:
+  // `measure_machine` fills in the host, the zone, the load, the memory and the disk. `membership` must outlive
+  // the meter.
+  VitalsMeter(const LocalShard& local, membership::MembershipAdmin* membership,
+              std::function<Vitals()> measure_machine)
+      : local_(local), membership_(*membership), measure_machine_(std::move(measure_machine)) {}
+
+  // Takes a new measurement. Call about once a second, always on the same thread.
+  void Refresh() KIWI_EXCLUDES(mu_);
+
+  // Read and ReadSizes combine the last measurement with the shard's current state. They are
+  // thread-safe, and never wait.
+  Vitals Read() const KIWI_EXCLUDES(mu_);
+  SlotSizes ReadSizes() const KIWI_EXCLUDES(mu_);
+
+ private:
+  uint64_t MeasureSyncUs();
+
+  const LocalShard local_;
+  membership::MembershipAdmin& membership_;
+  const std::function<Vitals()> measure_machine_;
+  // Used only by Refresh: the number and total duration of log syncs when the last new sync was seen, that time, and
+  // the mean duration of the syncs that were new then.
+  uint64_t syncs_ = 0;
+  uint64_t syncs_ns_ = 0;
+  int64_t synced_at_ns_ = 0;
+  uint64_t sync_us_ = 0;
+
+  mutable Mutex mu_;
+  Vitals measured_ KIWI_GUARDED_BY(mu_);
+  // Bytes by slot. Empty until the first Refresh in a sharded cluster.
+  std::vector<uint64_t> slot_bytes_ KIWI_GUARDED_BY(mu_);
+};
+
+// Thread-safe.
+class BalancerAgent {
+ public:
+  // The pointers must outlive the agent. The functions run on its thread, and may block.
+  struct Collaborators {
+    membership::MembershipAdmin* membership = nullptr;
+    Migrator* migration = nullptr;
+    std::function<Vitals()> measure_machine;  // See VitalsMeter.
+    std::function<identity::NodeView()> view;
+  };
+
+  // Registers the agent's methods with the bus.
+  BalancerAgent(const LocalShard& local, Collaborators collaborators);
+
+  Status Start();
+  void Stop() { thread_.Stop(); }
+
+  // vitals() and score() never wait.
+  Vitals vitals() const { return meter_.Read(); }
+  // Returns this node's health score. While shard 1 has no leader, the score omits the comparison with other nodes.
+  int score() const KIWI_EXCLUDES(mu_);
+
+ private:
+  Result<std::string> AnswerAction(const std::string& request);
+  Result<std::string> AnswerSizes(const std::string& request);
+  Result<std::string> AnswerSpare(const std::string& request);
+  void NoteScore(const std::string& request) KIWI_EXCLUDES(mu_);
+  Status CarryOut(const Action& action);
+
+  const LocalShard local_;
+  const Collaborators parts_;
+  VitalsMeter meter_;
+  mutable Mutex mu_;
+  // The balancer's score for this node, and the monotonic time at which it expires. The balancer sends
+  // the score each second while it is below 100.
+  int told_score_ KIWI_GUARDED_BY(mu_) = 100;
+  int64_t told_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
+  ServiceThread thread_;
+};
+
+}  // namespace kiwi::shards

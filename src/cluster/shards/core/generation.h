@@ -1,0 +1,73 @@
+// The rules, without I/O, that give a shard its state when a generation begins. A generation is the life of a shard
+// from its founding or a recovery until the next recovery.
+//
+// The founding record (identity::Ticket) carries the commands that set this state (commands::MakeGenerationCommand).
+// They are applied after the recovered data, which come from a surviving node (the donor) or a restored file. A
+// recovery never changes who owns a slot: the newest known epoch decides, and a lost shard keeps its slots until it is
+// recovered itself.
+//
+// A lost shard, an old disk or a backup may know of a migration that the new generation lacks. So
+// once the witness has confirmed a recovered shard, and before it serves, the shard gives its slots
+// an epoch above all earlier ones (SettleSlots). Any shard that still claims one of them is then
+// behind.
+//
+// Users, functions and settings keep their newest version. `kiwi-ctl recover` reads it from the
+// intact node with the highest ShardView::users_version (identity::ReadShared), and the commands
+// install it unless the data have a newer one. So old passwords never come back. Only shard 1
+// accepts further changes of users, and passes them on.
+#pragma once
+
+#include <cstdint>
+#include <span>
+#include <string>
+#include <tuple>
+#include <vector>
+
+#include "base/status.h"
+#include "cluster/shards/core/state.h"
+#include "raft/core/types.h"
+
+namespace kiwi::shards {
+
+// Users, functions and settings, encoded. Version 0 means none.
+struct SharedCopy {
+  uint64_t version = 0;
+  std::string state;
+
+  static auto Fields(auto& c) { return std::tie(c.version, c.state); }
+};
+
+struct GenerationStart {
+  ShardId id = kNoShard;
+  Directory directory;             // Determines which slots the shard owns.
+  std::vector<Migration> dropped;  // Exports whose target has deleted its copy.
+  SharedCopy users;                // Not encoded; a separate command installs them.
+
+  bool Valid() const { return id != kNoShard && directory.Find(kFirstShard) != nullptr; }
+  static auto Fields(auto& s) { return std::tie(s.id, s.directory, s.dropped); }
+};
+
+// Returns the 40 hexadecimal digits by which Redis clients know a node of the group, or with `node` 0 the group itself.
+std::string PublicName(const raft::Membership& group, raft::NodeId node = raft::kNoNode);
+// Builds the directory entry of the shard with this membership. Leaves users_version at 0.
+ShardInfo DescribeShard(const raft::Membership& group);
+
+// Merges the directories of all `states`, keeping the highest version, generations and slot epochs. If the result lists
+// no shards, the cluster is not sharded, and its recovery needs no GenerationStart.
+Directory NewestDirectory(std::span<const ShardState> states);
+
+// Plans the state with which a recovered shard starts. `group` is its new membership. `answering` has the states of
+// this shard's nodes and of shards with a leader, ordered by shard. `stored` has states that may be stale. The caller
+// fills in GenerationStart::users.
+//
+// Returns kInvalidArgument unless shard 1 answers or, to recover shard 1, all other shards do.
+// Shards named in `lost` need not answer.
+Result<GenerationStart> PlanGeneration(const raft::Membership& group,
+                                       std::span<const ShardState> answering,
+                                       std::span<const ShardState> stored,
+                                       std::span<const ShardId> lost);
+
+// Resets `state` for a founded or recovered shard. Slots that it neither owns nor is receiving become garbage.
+void BeginGeneration(ShardState& state, const GenerationStart& start);
+
+}  // namespace kiwi::shards

@@ -1,0 +1,127 @@
+// The rules by which slots move from a source shard to a target shard, without I/O, threads or a
+// clock.
+//
+//   source                                  target
+//   kQueued
+//   kCopying     -- kBegin -------------->  kCopying    stores the keys, hidden from clients
+//                -- kChunk, kChunk, ... ->
+//   kFrozen      -- kChunk, ..., kReady ->  kReady      may no longer give up by itself
+//   kCommitted   -- kWitness --> the source's witness (check_in.h)
+//                -- kActivate ----------->  kSucceeded  serves the slots
+//   kSucceeded
+//
+// The source's commit is the only decision; the witness notices if the source ever forgets it.
+// Until the commit the source can abort instead, and whichever comes first in its log counts:
+//
+//   kAborting    -- kDrop --------------->  kFailed     deletes its copy
+//   kFailed
+//
+// Every step is a log command that checks the current phase, so repeated and late steps do nothing.
+// A shard acts on a step of the other shard only after a majority has synced that step.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <tuple>
+#include <vector>
+
+#include "base/status.h"
+#include "cluster/shards/core/state.h"
+
+namespace kiwi::shards {
+
+// The numbers are part of the log's format.
+enum class StepKind : uint8_t {
+  // These steps go into the source's log.
+  kEnqueue = 1,
+  kStart = 2,
+  kFreeze = 3,
+  kCommit = 4,
+  kAbort = 5,
+  kFinish = 6,   // The target has learned the outcome.
+  kCancel = 7,   // Aborts all undecided migrations.
+  kInquire = 8,  // A ready target asks for the outcome, in case either side has lost log.
+  // These steps go into the target's log.
+  kBegin = 16,
+  kChunk = 17,
+  kReady = 18,
+  kActivate = 19,
+  kDrop = 20,
+  kGiveUp = 21,  // The target abandons a copy by itself.
+  // This step goes into the log of the source's witness.
+  kWitness = 32,
+};
+
+struct Step {
+  StepKind kind = StepKind::kEnqueue;
+  // Names the migration. Some steps read further fields:
+  // - `chunks` is the number of chunks before a kChunk or a kReady;
+  // - `epoch` and `updated_unix_ms` tell kActivate about the commit;
+  // - `error` gives the reason of kAbort, kDrop and kGiveUp, or says at kFinish that the target has refused.
+  Migration migration;
+  // For kChunk and kReady: the number of chunks that the target had acknowledged when the step was sent.
+  uint64_t acknowledged = 0;
+
+  static auto Fields(auto& s) { return std::tie(s.kind, s.migration, s.acknowledged); }
+};
+
+// The log index and the time at which a migration step is applied.
+struct Moment {
+  uint64_t index = 0;
+  int64_t unix_ms = 0;
+  uint64_t last_flush = 0;  // index at which all keys were last deleted
+};
+
+// Applies a step. Returns kBusy if it may succeed later, and kInvalidArgument if it never will. After an error the
+// caller must discard `state`. The caller stores the keys of a kChunk only if IsNextChunk was true before this call.
+Status ApplyStep(ShardState& state, const Step& step, const Moment& moment);
+bool IsNextChunk(const ShardState& state, const Step& step);
+
+// Sets an export whose outcome the source has lost to kCommitted or kAborting, by who owns its slots in `slots`.
+void InferOutcome(const SlotMap& slots, Migration& migration);
+
+// Returns the record of the migration in `list`, or null.
+const Migration* FindMigration(const std::vector<Migration>& list, const Migration& wanted);
+// Returns the export that the source works on or starts next, or null.
+const Migration* CurrentExport(const ShardState& state);
+// Returns the import that has not ended, or null.
+const Migration* CurrentImport(const ShardState& state);
+
+// Tells the source's leader what to do next for one migration. The driver lives in that leader's memory. It aborts an
+// undecided migration that an earlier leader has started, because only that leader knew which keys
+// had changed during the copy.
+class ExportDriver {
+ public:
+  enum class Verb : uint8_t {
+    kLog,       // Apply the step through the source's log.
+    kSend,      // Have the target or the witness apply the step and sync it.
+    kCopy,      // Send all keys, and then the changed ones until few are left.
+    kCopyRest,  // Send the keys that have changed since kCopy ended.
+    kSync,      // Wait until a majority of the source has synced all that this node has applied.
+  };
+  struct Action {
+    Verb verb = Verb::kSync;
+    Step step = {};
+  };
+
+  // `migration` is the record that this node has applied. Returns nullopt once it has ended.
+  std::optional<Action> Next(const Migration& migration) const;
+  // Records the result of the last action. kInvalidArgument means a refusal; after other errors the action may have
+  // taken effect. `chunks` is the number of chunks that the target has acknowledged so far.
+  void OnDone(const Action& action, const Status& status, uint64_t chunks);
+
+ private:
+  Action NextUndecided(const Migration& migration) const;
+  Action NextDecided(const Migration& migration) const;
+
+  size_t done_ = 0;  // successful actions, from kStart to kCommit
+  uint64_t chunks_ = 0;
+  std::string error_;
+  bool synced_ = false;
+  bool witnessed_ = false;
+  // The target's answer to kActivate or kDrop, once it has arrived: empty, or the reason for a refusal.
+  std::optional<std::string> answer_;
+};
+
+}  // namespace kiwi::shards

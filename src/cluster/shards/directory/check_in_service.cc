@@ -1,0 +1,296 @@
+#include "cluster/shards/directory/check_in_service.h"
+
+#include <algorithm>
+#include <memory>
+#include <tuple>
+#include <utility>
+#include <vector>
+
+#include "base/fields.h"
+#include "base/log.h"
+#include "base/random.h"
+#include "cluster/shards/core/generation.h"
+#include "commands/shared_state.h"
+
+namespace kiwi::shards {
+namespace {
+
+using identity::Condition;
+using identity::State;
+
+constexpr int64_t kCheckInTickMs = 50;
+constexpr int64_t kCheckInPeriodMs = 1000;
+// With many shards, the check-in period is this long per shard, so that the load on shard 1 stays constant.
+constexpr int64_t kCheckInPeriodMsPerShard = 100;
+constexpr int64_t kCheckInTimeoutMs = 10'000;
+// After its start, a node waits this long for a call from another shard before it assumes that there is none.
+constexpr int64_t kListenForShardsMs = 2 * kCheckInPeriodMs;
+
+// The reply to Method::kCheckIn.
+struct Testimony {
+  Condition verdict;
+  SharedCopy users;  // from shard 1, for a confirmed shard that lacks them
+
+  static auto Fields(auto& t) { return std::tie(t.verdict, t.users); }
+};
+
+// The reply to Method::kVouch.
+struct Voucher {
+  uint64_t term = 0;
+  Condition condition;
+
+  static auto Fields(auto& v) { return std::tie(v.term, v.condition); }
+};
+
+Status CheckBootstrap(bool bootstrap, bool has_witness) {
+  if (!bootstrap || !has_witness) return {};
+  return {StatusCode::kConfig,
+          "a member of a cluster with several shards needs raft.bootstrap no, or its shard would "
+          "found a second cluster after losing its disks"};
+}
+
+}  // namespace
+
+CheckInService::CheckInService(const LocalShard& local, Host host)
+    : local_(local),
+      host_(std::move(host)),
+      run_(EntropySeed()),
+      started_ms_(local.NowMs()),
+      condition_{State::kWaiting, "this node has not heard from its leader yet",
+                 identity::Advice::kRecover} {
+  local_.store->Subscribe([this] {
+    presenter_.Wake();
+    witness_.Wake();
+  });
+  local_.bus->HandleOnLeader(Method::kCheckIn,
+                             witness_.Handler(std::bind_front(&CheckInService::Testify, this)));
+  local_.bus->Handle(Method::kVouch, [this](const std::string&, const Bus::Reply& reply) {
+    reply(Encode(Voucher{local_.self->leadership().term, condition()}));
+  });
+}
+
+// A node serves at once if it is blank, or if its whole log is applied and lists no other shard. Only a sole voter has
+// applied its whole log at this point.
+Status CheckInService::Start(bool bootstrap) {
+  bootstrap_ = bootstrap;
+  KIWI_RETURN_IF_ERROR(CheckBootstrap(bootstrap_, HasWitness()));
+  const bool applied = local_.node->is_leader() && local_.node->membership().voters.size() == 1;
+  const bool blank = local_.self->group().cluster_id == 0;
+  if (!HasWitness() && ((applied && !MayHaveForgottenShards()) || blank)) Settle({});
+  host_.on_condition(condition());
+  KIWI_RETURN_IF_ERROR(witness_.Start("kiwi-witness", kCheckInTickMs, [this] { Watch(); }));
+  return presenter_.Start("kiwi-check-in", kCheckInTickMs, [this] { CheckInIfDue(); });
+}
+
+void CheckInService::Stop() {
+  presenter_.Stop();
+  witness_.Stop();
+}
+
+ShardView CheckInService::View() const {
+  return {*local_.store->state(), local_.store->users_version(), condition(), run_,
+          local_.bus->LastCaller()};
+}
+
+Status CheckInService::Waive() {
+  KIWI_ASSIGN_OR_RETURN(const Standing own, Present());
+  // Ask all shards first: a waiver replaces the witness's confirmation, but must not overrule a shard that objects.
+  for (const ShardInfo& other : own.state.directory.shards)
+    (void)Ask(own, other.id, kCheckInPeriodMs);
+  const Condition before = condition();
+  if (before.state >= State::kBehind) return {StatusCode::kInvalidArgument, before.ToString()};
+  if (before.state == State::kWaiting) KIWI_LOG(kWarn, "an operator has waived the check-in");
+  Settle({});
+  return {};
+}
+
+Condition CheckInService::condition() const {
+  MutexLock lock(mu_);
+  return condition_;
+}
+
+void CheckInService::Settle(const Condition& verdict, bool from_leader) {
+  MutexLock lock(mu_);
+  const bool applies = condition_.state >= State::kBehind
+                           ? from_leader
+                           : condition_.state == State::kWaiting || verdict.state >= State::kBehind;
+  if (!applies || verdict == condition_) return;
+  if (verdict.state >= State::kBehind)
+    KIWI_LOG(kWarn, "this shard stops serving reason=\"{}\"", verdict.ToString());
+  condition_ = verdict;
+  host_.on_condition(condition_);
+}
+
+bool CheckInService::HasWitness() const {
+  return WitnessOf(local_.self->group().shard, local_.store->state()->directory) != kNoShard;
+}
+
+// Returns true shortly after the start, while a call may still reveal other shards: a disk rolled back to before the
+// second shard was added lists none. A cluster in its first term cannot have been rolled back.
+bool CheckInService::MayHaveForgottenShards() const {
+  return !bootstrap_ && local_.self->leadership().term > 1 &&
+         local_.NowMs() - started_ms_ < kListenForShardsMs;
+}
+
+ShardInfo CheckInService::OwnEntry() const {
+  ShardInfo entry = DescribeShard(local_.node->membership());
+  entry.users_version = local_.store->users_version();
+  return entry;
+}
+
+Result<Standing> CheckInService::Present() {
+  KIWI_RETURN_IF_ERROR(local_.waiter->AwaitApplied());
+  if (!local_.node->is_leader()) return Status(StatusCode::kBusy, "its leader has changed");
+  return Standing{local_.self->group().cluster_id,
+                  OwnEntry(),
+                  *local_.store->state(),
+                  local_.node->id(),
+                  run_,
+                  !local_.serves()};
+}
+
+// --- The shard that checks in ---
+
+void CheckInService::CheckInIfDue() {
+  const State state = condition().state;
+  const std::shared_ptr<const ShardState> own = local_.store->state();
+  if (!local_.node->is_leader() || state >= State::kBehind) return;
+  const int64_t period_ms =
+      std::max(kCheckInPeriodMs, kCheckInPeriodMsPerShard * std::ssize(own->directory.shards));
+  if (state == State::kServing &&
+      (!own->sharded() ||
+       (presented_ == OwnEntry() && local_.NowMs() - presented_ms_ < period_ms))) {
+    return;
+  }
+  presented_ms_ = local_.NowMs();
+  (void)CheckIn();  // A later tick retries.
+}
+
+Status CheckInService::CheckIn() {
+  KIWI_ASSIGN_OR_RETURN(const Standing own, Present());
+  // The witness shard will log this shard's directory entry and slots, so they must first be durable here.
+  if (own.state.sharded() && (presented_ != own.shard || slots_ != own.state.directory.slots))
+    KIWI_RETURN_IF_ERROR(local_.SyncChanges());
+  presented_ = own.shard;
+  slots_ = own.state.directory.slots;
+  const ShardId witness = WitnessOf(own.shard.id, own.state.directory);
+  if (witness == kNoShard && !MayHaveForgottenShards()) Settle({});
+  if (own.shard.id == kFirstShard && local_.serves())
+    KIWI_RETURN_IF_ERROR(local_.LogIfNew(UpdateShard{own.shard}).status());
+  if (witness == kNoShard) return {};
+  Status status = Ask(own, witness, kCheckInTimeoutMs);
+  if (status.ok()) return status;
+  Settle({State::kWaiting,
+          fmt::format("its witness, shard {}, has not confirmed that this shard is up to date ({})",
+                      witness, status.message()),
+          identity::Advice::kRecover});
+  // While the witness is silent, ask one other shard per attempt, because any shard may object. Asking this
+  // shard itself makes it look for copies of itself.
+  const std::vector<ShardInfo>& shards = own.state.directory.shards;
+  if (const ShardId other = shards.empty() ? witness : shards[turn_++ % shards.size()].id;
+      other != witness)
+    (void)Ask(own, other, kCheckInPeriodMs);
+  return status;
+}
+
+Status CheckInService::Ask(const Standing& own, ShardId other, int64_t timeout_ms) {
+  KIWI_ASSIGN_OR_RETURN(const Testimony testimony,
+                        DecodeMessage<Testimony>(local_.waiter->CallLeader(
+                            other, Method::kCheckIn, Encode(own), timeout_ms)));
+  if (testimony.verdict.state < State::kBehind && !own.HasWitness(other)) return {};
+  if (testimony.verdict.state == State::kBehind) {
+    // Ignore kBehind if this shard has changed since `own` was taken: the other shard may have seen the newer state.
+    KIWI_ASSIGN_OR_RETURN(const Standing now, Present());
+    if (now != own) return {};
+  }
+  // Log the new slot epochs, but do not serve yet: the witness must first get them in the next check-in.
+  if (testimony.verdict.state == State::kServing && own.state.unsettled)
+    return local_.LogIfNew(SettleSlots{}).status();
+  if (testimony.users.version > local_.store->users_version())
+    KIWI_RETURN_IF_ERROR(local_.waiter->Log(
+        commands::MakeSharedCopyCommand(testimony.users.version, testimony.users.state)));
+  Settle(testimony.verdict);
+  return {};
+}
+
+// --- The other members of the shard ---
+
+void CheckInService::Watch() {
+  if (local_.store->state()->sharded()) host_.on_sharded();
+  const Group group = local_.self->group();
+  if (const uint64_t successor = local_.bus->TakeSuccessor(); successor > group.generation) {
+    host_.bar({{.cluster_id = group.cluster_id, .shard = group.shard, .generation = successor}});
+  }
+  if (const Status status = CheckBootstrap(bootstrap_, HasWitness()); !status.ok()) {
+    // Leave Raft: as leader, this node would keep its whole shard from serving.
+    local_.node->driver().Retire();
+    return Settle({State::kBarred, std::string(status.message())});
+  }
+  AskGroup();
+}
+
+// Asks the other members whether this shard may serve. A follower adopts its leader's condition. A waiting leader
+// adopts that of a serving follower that has accepted its log. A leader without cluster-enabled refuses the call; the
+// follower then serves if its applied log shows that there are no other shards.
+void CheckInService::AskGroup() {
+  const bool waits = condition().state == State::kWaiting;
+  if (!waits && (local_.node->is_leader() || !HasWitness())) return;
+  if (local_.NowMs() - asked_group_ms_ < (waits ? kCheckInTickMs / 2 : kCheckInPeriodMs)) return;
+  asked_group_ms_ = local_.NowMs();
+  const raft::NodeStatus status = local_.node->GetStatus();
+  const bool unsharded = waits && !HasWitness() && status.leader != raft::kNoNode &&
+                         local_.waiter->AwaitApplied().ok() && !HasWitness();
+  const auto ask = [&](raft::NodeId id) {
+    const raft::Member* const member = status.membership.Find(id);
+    if (member == nullptr || id == status.id) return;
+    local_.bus->Call(identity::AddressOf(*member), Method::kVouch, {}, kCheckInPeriodMs,
+                     [this, unsharded, term = status.term,
+                      from_leader = id == status.leader](const Result<std::string>& reply) {
+                       if (unsharded && from_leader && reply.status().code() == StatusCode::kConfig)
+                         return Settle({});
+                       const Result<Voucher> voucher = DecodeMessage<Voucher>(reply);
+                       if (voucher.ok() && voucher->term == term &&
+                           (from_leader || voucher->condition.state == State::kServing)) {
+                         Settle(voucher->condition, from_leader);
+                       }
+                     });
+  };
+  ask(status.leader);
+  for (const auto& peer : status.peers) {
+    if (peer.match != 0) ask(peer.id);
+  }
+}
+
+// --- The witness ---
+
+Result<std::string> CheckInService::Testify(const std::string& request) {
+  KIWI_ASSIGN_OR_RETURN(const Standing subject, DecodeMessage<Standing>(request));
+  KIWI_ASSIGN_OR_RETURN(const Standing own, Present());
+  if (const Condition verdict = Judge(own, subject); verdict.state >= State::kBehind)
+    Settle(verdict);
+  if (const Condition now = condition(); now.state >= State::kBehind)
+    return Status(StatusCode::kBusy, "it is " + std::string(NameOf(now.state)) + " itself");
+
+  // JudgeCopies wins a tie with Judge. A copy may also be behind, but Judge would advise a recovery, which would shut
+  // out the original shard.
+  const std::vector<Address> places = PlacesOfCopies(subject, own.state.directory);
+  const Condition of_copies =
+      JudgeCopies(subject, own.state.directory, identity::Survey(*local_.nodes, places));
+  Testimony testimony = {std::ranges::max(of_copies, Judge(subject, own), {}, &Condition::state)};
+  if (testimony.verdict.state != State::kServing || !subject.HasWitness(own.shard.id))
+    return Encode(testimony);
+
+  KIWI_ASSIGN_OR_RETURN(const bool logged, local_.LogIfNew(UpdateShard{subject.shard}));
+  // Merge the subject's slot map: a recovery may have given it slots whose migration this witness has missed.
+  KIWI_ASSIGN_OR_RETURN(const bool merged,
+                        local_.LogIfNew(MergeDirectory{{.slots = subject.state.directory.slots}}));
+  const bool lacks_users = subject.shard.users_version < own.shard.users_version;
+  if (lacks_users && own.shard.id == kFirstShard) {
+    testimony.users = local_.ReadShared();
+    if (testimony.users.version == 0) return Status(StatusCode::kBusy, "it has no users yet");
+  }
+  if (logged || merged || testimony.users.version != 0) KIWI_RETURN_IF_ERROR(local_.SyncChanges());
+  return Encode(testimony);
+}
+
+}  // namespace kiwi::shards

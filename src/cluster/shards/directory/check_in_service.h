@@ -1,0 +1,84 @@
+// Decides whether this node may serve, by the rules of cluster/shards/core/check_in.h, and acts as the witness of other shards.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <optional>
+#include <string>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "cluster/shards/core/check_in.h"
+#include "cluster/shards/node/local_shard.h"
+#include "raft/identity/view.h"
+
+namespace kiwi::shards {
+
+// Thread-safe.
+class CheckInService {
+ public:
+  struct Host {
+    // Marks this node's disk as outdated for good, so that it no longer serves. May block.
+    std::function<void(const identity::Bar&)> bar;
+    // Called whenever the result of the check-in changes, perhaps with all stripes held. Must not block.
+    std::function<void(const identity::Condition&)> on_condition;
+    // Called repeatedly on a thread of the service while the cluster has a directory.
+    std::function<void()> on_sharded;
+  };
+
+  // Create the service before the node starts.
+  CheckInService(const LocalShard& local, Host host);
+
+  // Call before clients are served. Returns kConfig if raft.bootstrap is on although there are
+  // other shards.
+  Status Start(bool bootstrap);
+  void Stop();
+
+  // Returns this node's shard state and the result of its check-in. Never waits.
+  ShardView View() const KIWI_EXCLUDES(mu_);
+  // Lets this leader and its shard serve without the witness's confirmation. Asks all shards first, and returns
+  // kInvalidArgument if this shard is behind or barred.
+  Status Waive() KIWI_EXCLUDES(mu_);
+
+ private:
+  identity::Condition condition() const KIWI_EXCLUDES(mu_);
+  // Makes `verdict` this node's condition. A serving node does not go back to waiting, and only a verdict `from_leader`
+  // ends kBehind or kBarred.
+  void Settle(const identity::Condition& verdict, bool from_leader = false) KIWI_EXCLUDES(mu_);
+  bool HasWitness() const;
+  bool MayHaveForgottenShards() const;
+  ShardInfo OwnEntry() const;
+  // Returns this leader's Standing, after it has applied everything committed.
+  Result<Standing> Present();
+  // Checks in with the shard `other`, and applies its verdict. Any shard may find this one outdated, but only the
+  // witness shard (WitnessOf) can let it serve.
+  Status Ask(const Standing& own, ShardId other, int64_t timeout_ms);
+
+  // These methods run on the thread presenter_.
+  void CheckInIfDue();
+  Status CheckIn();
+
+  // These methods run on the thread witness_. It never waits for another shard's presenter_, which could deadlock.
+  void Watch();
+  void AskGroup();
+  Result<std::string> Testify(const std::string& request);
+
+  const LocalShard local_;
+  const Host host_;
+  const uint64_t run_;
+  const int64_t started_ms_;
+  bool bootstrap_ = false;  // Constant once the threads run.
+  // Used only by presenter_.
+  std::optional<ShardInfo> presented_;
+  SlotMap slots_;
+  int64_t presented_ms_ = 0;
+  size_t turn_ = 0;
+  // Used only by witness_.
+  int64_t asked_group_ms_ = 0;
+  mutable Mutex mu_;
+  identity::Condition condition_ KIWI_GUARDED_BY(mu_);
+  ServiceThread presenter_;
+  ServiceThread witness_;
+};
+
+}  // namespace kiwi::shards

@@ -1,0 +1,438 @@
+#include "cluster/shards/directory/directory_service.h"
+
+#include <algorithm>
+#include <functional>
+#include <memory>
+#include <numeric>
+#include <optional>
+#include <tuple>
+#include <utility>
+#include <variant>
+#include <vector>
+
+#include "base/fields.h"
+#include "base/host.h"
+#include "base/log.h"
+#include "base/random.h"
+#include "cluster/shards/core/check_in.h"
+#include "cluster/shards/core/generation.h"
+#include "cluster/shards/log/shard_state.h"
+#include "commands/shared_state.h"
+#include "raft/identity/admission.h"
+#include "request/internal_write.h"
+
+namespace kiwi::shards {
+
+// --- Reporter ---
+
+namespace {
+
+constexpr int64_t kReporterTickMs = 100;  // A new leader is noticed within this time.
+constexpr int64_t kReportTimeoutMs = kReportPeriodMs;
+
+}  // namespace
+
+Reporter::Reporter(const LocalShard& local, const membership::Roster* roster,
+                   std::function<void()> on_changes)
+    : local_(local), roster_(*roster), on_changes_(std::move(on_changes)) {
+  local_.store->Subscribe([this] { thread_.Wake(); });
+  local_.bus->HandleOnLeader(
+      Method::kReport,
+      [this](const std::string& request, const Bus::Reply& reply) { reply(OnReport(request)); });
+  local_.bus->Handle(Method::kAnnounce,
+                     [this](const std::string& request, const Bus::Reply& reply) {
+                       reply(OnAnnouncement(request));
+                     });
+}
+
+Status Reporter::Start() {
+  return thread_.Start("kiwi-report", kReporterTickMs, [this] { Tick(); });
+}
+
+std::vector<ShardSummary> Reporter::Summaries(const Directory& directory) const {
+  MutexLock lock(mu_);
+  return exchange_.table().List(directory, local_.NowMs());
+}
+
+std::vector<ReceivedReport> Reporter::Reports() const {
+  MutexLock lock(mu_);
+  return exchange_.Reports(local_.NowMs());
+}
+
+int64_t Reporter::FirstShardSilenceMs() const {
+  MutexLock lock(mu_);
+  return first_shard_heard_ms_ ? local_.NowMs() - *first_shard_heard_ms_ : 0;
+}
+
+std::vector<DirectoryChange> Reporter::TakeChanges() {
+  MutexLock lock(mu_);
+  return exchange_.TakeChanges();
+}
+
+void Reporter::Tick() {
+  const std::shared_ptr<const ShardState> state = local_.store->state();
+  if (!state->sharded()) return;
+  if (reported_ == nullptr || local_.node->leader() != reported_leader_ ||
+      local_.serves() != reported_serves_ ||
+      local_.NowMs() - refreshed_ms_ >= kReportPeriodMs / 2 ||
+      state->migrating() != reported_->migrating() ||
+      (state != reported_ && state->directory != reported_->directory)) {
+    RefreshOwn(state);
+  }
+  UpdateRouter(state->directory);
+
+  std::optional<Report> announcement;
+  std::vector<ReportExchange::Outgoing> due;
+  bool has_changes = false;
+  const bool keeps_directory = state->id == kFirstShard && local_.node->is_leader();
+  {
+    MutexLock lock(mu_);
+    if (keeps_directory || !first_shard_heard_ms_) first_shard_heard_ms_ = local_.NowMs();
+    announcement = exchange_.TakeAnnouncement();
+    due = exchange_.TakeDue(local_.NowMs());
+    has_changes = exchange_.has_changes();
+  }
+  if (announcement) Announce(*announcement, state->directory);
+  for (const ReportExchange::Outgoing& outgoing : due) Send(outgoing);
+  if (has_changes) on_changes_();
+}
+
+void Reporter::RefreshOwn(std::shared_ptr<const ShardState> state) {
+  const raft::NodeStatus status = local_.node->GetStatus();
+  if (status.leader == status.id) {
+    // Other shards act on a leader's directory, so it must survive a power failure.
+    if ((synced_ != nullptr && synced_->directory == state->directory) ||
+        local_.waiter->AwaitSynced(kReportTimeoutMs).ok()) {
+      synced_ = state;
+    }
+    if (synced_ == nullptr) return;
+    state = synced_;
+  }
+  const commands::ClusterState roster = roster_.Describe();
+  Report own;
+  own.shard = state->id;
+  own.serves = reported_serves_ = local_.serves();
+  own.node = status.id;
+  own.term = status.term;
+  own.leader = status.leader;
+  for (const commands::ClusterNode& node : roster.nodes) {
+    if (node.failed) own.failed.push_back(node.node);
+  }
+  own.keys = CountKeys();
+  own.bytes = local_.keyspace->memory_bytes();
+  own.migrating = state->migrating();
+  if (vitals_) own.vitals = vitals_();
+
+  reported_ = state;
+  reported_leader_ = status.leader;
+  refreshed_ms_ = local_.NowMs();
+  MutexLock lock(mu_);
+  exchange_.SetOwn(std::move(own), state->directory, refreshed_ms_);
+}
+
+// Counts this node's keys. Reuses the last count of a locked stripe, so that a long command does not delay reports.
+uint64_t Reporter::CountKeys() {
+  for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
+    const keyspace::StripeLock lock(*local_.keyspace, keyspace::StripeSet::Of(stripe),
+                                    keyspace::LockMode::kShared, MayBlock::kNo);
+    if (lock.held()) stripe_keys_[stripe] = local_.keyspace->CountKeys(stripe, /*expiring=*/false);
+  }
+  return std::accumulate(stripe_keys_.begin(), stripe_keys_.end(), uint64_t{0});
+}
+
+void Reporter::UpdateRouter(const Directory& directory) {
+  for (const ShardSummary& summary : Summaries(directory)) {
+    if (summary.ok) local_.router->NoteLeader(summary.id, summary.leader, summary.term);
+  }
+}
+
+void Reporter::Announce(const Report& report, const Directory& directory) {
+  const std::string request = Encode(report);
+  for (const ShardInfo& shard : directory.shards) {
+    if (shard.id == report.shard) continue;
+    for (const NodeInfo& node : shard.nodes) {
+      local_.bus->Call(node.address, Method::kAnnounce, request, kReportTimeoutMs,
+                       [](const Result<std::string>&) {});
+    }
+  }
+}
+
+void Reporter::Send(const ReportExchange::Outgoing& outgoing) {
+  auto on_reply = [this, to = outgoing.to](const Result<std::string>& bytes) {
+    std::optional<ReportReply> reply = bytes.ok() ? Decode<ReportReply>(*bytes) : std::nullopt;
+    MutexLock lock(mu_);
+    if (reply && to == kFirstShard) first_shard_heard_ms_ = local_.NowMs();
+    exchange_.OnReply(to, std::move(reply), local_.NowMs());
+    thread_.Wake();
+  };
+  local_.router->CallLeader(outgoing.to, Method::kReport, Encode(outgoing.report), kReportTimeoutMs,
+                            std::move(on_reply));
+}
+
+Result<std::string> Reporter::OnReport(const std::string& request) {
+  KIWI_ASSIGN_OR_RETURN(Report report, DecodeMessage<Report>(request));
+  MutexLock lock(mu_);
+  const std::optional<ReportReply> reply = exchange_.OnReport(std::move(report), local_.NowMs());
+  if (!reply || exchange_.has_changes()) thread_.Wake();
+  if (!reply) return Status(StatusCode::kBusy, "this node has only just been elected");
+  return Encode(*reply);
+}
+
+Result<std::string> Reporter::OnAnnouncement(const std::string& request) {
+  KIWI_ASSIGN_OR_RETURN(const Report report, DecodeMessage<Report>(request));
+  MutexLock lock(mu_);
+  exchange_.OnAnnouncement(report, local_.NowMs());
+  thread_.Wake();
+  return std::string();
+}
+
+// --- DirectoryService ---
+
+namespace {
+
+constexpr int64_t kAdminTimeoutMs = 20'000;
+// Long, because the reporter wakes the thread on changes.
+constexpr int64_t kDirectoryTickMs = 60'000;
+constexpr int64_t kForgetTimeoutMs = 5000;
+
+// The request of Method::kAdminister. The reply is a ShardId.
+struct AdminRequest {
+  Actor actor;
+  ShardOrder order;
+
+  static auto Fields(auto& r) { return std::tie(r.actor, r.order); }
+};
+
+Status Unfit(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
+
+// Returns an error unless clients and shard 1, whose membership is `first`, can reach all nodes of `group`.
+Status CheckReachable(const raft::Membership& group, const raft::Membership& first) {
+  const auto loopback = [](const raft::Member& m) { return IsLoopbackAddress(m.raft_host); };
+  for (const raft::Member& member : group.members) {
+    const std::string node = "the node at " + identity::AddressOf(member).ToString();
+    KIWI_RETURN_IF_ERROR(identity::CheckMember(member));
+    if (member.ClientPort(/*tls=*/false) == 0)
+      return Unfit(node + " has no TCP port to which clients could be sent");
+    if (loopback(member) != std::ranges::any_of(first.members, loopback)) {
+      return Unfit("either shard 1 or " + node +
+                   " announces a loopback address, which the other cannot use: set "
+                   "raft.announce-host");
+    }
+  }
+  return {};
+}
+
+// Returns the shard that an earlier request has founded on these nodes, or nullopt if none of them
+// belongs to one.
+Result<std::optional<ShardInfo>> FindShardOf(std::span<const identity::Surveyed> nodes,
+                                             const raft::Membership& first,
+                                             const Directory& directory) {
+  std::vector<ShardInfo> shards = directory.shards;
+  shards.push_back(DescribeShard(first));
+  for (const identity::Surveyed& node : nodes) {
+    if (node.view && node.view->membership.cluster_id == first.cluster_id && !node.view->barred())
+      shards.push_back(DescribeShard(node.view->membership));
+  }
+  for (const ShardInfo& shard : shards) {
+    const auto belongs = [&shard](const identity::Surveyed& node) {
+      const Address at = node.view ? identity::AddressOf(node.view->self) : node.address;
+      return std::ranges::count(shard.nodes, at, &NodeInfo::address) != 0;
+    };
+    const auto member = std::ranges::find_if(nodes, belongs);
+    if (member == nodes.end()) continue;
+    const std::string belonging = member->address.ToString() + " belongs to " + ShardName(shard.id);
+    if (shard.id == kFirstShard || !std::ranges::all_of(nodes, belongs)) return Unfit(belonging);
+    const auto blank = [](const identity::Surveyed& n) { return n.view && n.view->blank(); };
+    if (std::ranges::all_of(nodes, blank))
+      return Unfit(belonging + ", which has lost its data; kiwi-ctl recover shows how to go on");
+    return std::optional(shard);
+  }
+  return std::optional<ShardInfo>();
+}
+
+}  // namespace
+
+DirectoryService::DirectoryService(const LocalShard& local, const membership::Roster* roster)
+    : local_(local), reporter_(local, roster, [this] { thread_.Wake(); }) {
+  local_.bus->HandleOnLeader(Method::kForget,
+                             thread_.Handler(std::bind_front(&DirectoryService::Forget, this)));
+  local_.bus->HandleOnLeader(Method::kAdminister,
+                             thread_.Handler(std::bind_front(&DirectoryService::Administer, this)));
+}
+
+Status DirectoryService::Start() {
+  return thread_.Start("kiwi-directory", kDirectoryTickMs, [this] { LogReportedChanges(); });
+}
+
+void DirectoryService::Stop() {
+  reporter_.Stop();
+  thread_.Stop();
+}
+
+KnownShards DirectoryService::Describe() {
+  KnownShards known;
+  known.cluster_id = local_.self->group().cluster_id;
+  known.state = local_.store->state();
+  known.summaries = reporter_.Summaries(known.state->directory);
+  return known;
+}
+
+Result<ShardId> DirectoryService::Order(const ShardOrder& order) {
+  AdminRequest admin = {.order = order};
+  if (const auto* const client = request::ClientWriteScope::Current())
+    admin.actor = {client->user().name, client->user().digest};
+  const Result<std::string> reply =
+      local_.waiter->CallLeader(kFirstShard, Method::kAdminister, Encode(admin), kAdminTimeoutMs);
+  const Status& error = reply.status();
+  if (error.code() == StatusCode::kBusy || error.code() == StatusCode::kInvalidArgument)
+    return error;
+  if (!error.ok()) {
+    return Status(StatusCode::kBusy,
+                  "the leader of shard 1, which keeps the directory, does not answer: " +
+                      std::string(error.message()));
+  }
+  return DecodeMessage<ShardId>(reply);
+}
+
+// Logs the directory changes learned from reports. Shard 1 logs none until it has checked in: each change raises the
+// directory's version, which could hide that the shard's disks are an older copy.
+void DirectoryService::LogReportedChanges() {
+  for (const DirectoryChange& change : reporter_.TakeChanges()) {
+    if (!local_.node->is_leader() || (local_.store->state()->id == kFirstShard && !local_.serves()))
+      return;
+    (void)local_.LogIfNew(change);  // After a failure, later reports bring the change again.
+  }
+}
+
+// --- Requests of other nodes ---
+
+Result<std::string> DirectoryService::Forget(const std::string& request) {
+  KIWI_ASSIGN_OR_RETURN(const ForgetShard change, DecodeMessage<ForgetShard>(request));
+  KIWI_RETURN_IF_ERROR(local_.CheckServes());
+  KIWI_RETURN_IF_ERROR(local_.LogDurably(change));
+  return std::string();
+}
+
+Result<std::string> DirectoryService::Administer(const std::string& request) {
+  KIWI_ASSIGN_OR_RETURN(const AdminRequest admin, DecodeMessage<AdminRequest>(request));
+  KIWI_RETURN_IF_ERROR(local_.CheckServes());
+  if (!local_.node->is_leader()) return Status(StatusCode::kBusy, "shard 1 has changed its leader");
+  if (std::holds_alternative<SwitchBalancer>(admin.order))
+    KIWI_RETURN_IF_ERROR(Prepare(/*grows=*/false, admin.actor));
+  const auto serve = [&](const auto& order) { return Serve(order, admin.actor); };
+  KIWI_ASSIGN_OR_RETURN(const ShardId id, std::visit(serve, admin.order));
+  return Encode(id);
+}
+
+// --- Requests of operators ---
+
+Result<ShardId> DirectoryService::Serve(const DirectoryChange& change, const Actor& actor) {
+  KIWI_RETURN_IF_ERROR(local_.LogDurably(change, actor));
+  return kNoShard;
+}
+
+Status DirectoryService::Prepare(bool grows, const Actor& actor) {
+  const size_t shards = local_.store->state()->directory.shards.size();
+  if (shards > (grows ? 1 : 0)) return {};
+  const raft::Membership group = local_.node->membership();
+  KIWI_RETURN_IF_ERROR(CheckReachable(group, group));
+  std::vector<Address> members(group.members.size());
+  std::ranges::transform(group.members, members.begin(), identity::AddressOf);
+  for (const identity::Surveyed& node : identity::Survey(*local_.nodes, members)) {
+    const std::string member = "the member at " + node.address.ToString();
+    if (node.view && !node.view->peers.cluster_enabled)
+      return Unfit(member + " needs cluster-enabled yes");
+    if (!grows || (node.view && !node.view->peers.bootstrap)) continue;
+    const std::string rule = "before a second shard is added, all members need raft.bootstrap no";
+    if (node.view) return Unfit(fmt::format("{}, but {} has it on", rule, member));
+    // The caller may retry: each founder of a cluster restarts, and a majority serves before the last one is back.
+    return {StatusCode::kBusy, fmt::format("{}, but {} does not answer", rule, member)};
+  }
+  return local_.LogDurably(CreateDirectory{DescribeShard(group)}, actor);
+}
+
+// Lists the spare under the address that it announces itself, because the shard's members and the planner will identify
+// it by that address.
+Result<ShardId> DirectoryService::Serve(const ListSpare& order, const Actor& actor) {
+  const identity::Surveyed node = identity::Survey(*local_.nodes, {&order.address, 1}).front();
+  const std::string refusal = node.view ? WhyNoSpare(*node.view) : node.error;
+  if (!refusal.empty()) return Unfit(order.address.ToString() + " cannot be a spare: " + refusal);
+  KIWI_RETURN_IF_ERROR(Prepare(/*grows=*/false, actor));
+  return Serve(DirectoryChange(ListSpare{identity::AddressOf(node.view->self)}), actor);
+}
+
+Result<ShardId> DirectoryService::Serve(const AddShard& order, const Actor& actor) {
+  const std::vector<identity::Surveyed> nodes = identity::Survey(*local_.nodes, order.addresses);
+  KIWI_ASSIGN_OR_RETURN(
+      std::optional<ShardInfo> shard,
+      FindShardOf(nodes, local_.node->membership(), local_.store->state()->directory));
+  if (!shard) {
+    KIWI_ASSIGN_OR_RETURN(const raft::Membership group, Found(nodes, actor));
+    shard = DescribeShard(group);
+  }
+  KIWI_RETURN_IF_ERROR(Prepare(/*grows=*/true, actor));
+  KIWI_RETURN_IF_ERROR(local_.LogDurably(ListShard{*shard}, actor));
+  KIWI_LOG(kInfo, "added a shard shard={}", shard->id);
+  return shard->id;
+}
+
+// Founds a new shard on the blank `nodes`. Checks them all first, because creating the directory cannot be undone.
+Result<raft::Membership> DirectoryService::Found(std::span<const identity::Surveyed> nodes,
+                                                 const Actor& actor) {
+  const raft::Membership first = local_.node->membership();
+  const ShardId id = std::max(local_.store->state()->directory.last_id, kFirstShard) + 1;
+  const auto entropy = [] { return EntropySeed(); };
+  KIWI_ASSIGN_OR_RETURN(identity::Ticket record,
+                        identity::PlanFounding(nodes, first.cluster_id, id, entropy));
+  KIWI_RETURN_IF_ERROR(CheckReachable(record.membership, first));
+  for (const identity::Surveyed& node : nodes) {
+    if (const Status fit = identity::CheckTicket(*node.view, record); !fit.ok())
+      return fit.WithContext(node.address.ToString());
+  }
+  KIWI_RETURN_IF_ERROR(Prepare(/*grows=*/true, actor));
+  KIWI_RETURN_IF_ERROR(local_.LogDurably(ReserveShardId{id}, actor));
+  GenerationStart start = {.id = id, .directory = local_.store->state()->directory};
+  start.directory.Put(DescribeShard(record.membership));
+  start.users = local_.ReadShared();
+  KIWI_RETURN_IF_ERROR(local_.SyncChanges());
+  record.commands = {commands::MakeSharedCopyCommand(start.users.version, start.users.state),
+                     commands::MakeGenerationCommand(start)};
+  if (const Status status = identity::Deliver(*local_.nodes, nodes, record); !status.ok())
+    return Status(StatusCode::kBusy, std::string(status.message()));
+  return record.membership;
+}
+
+Result<ShardId> DirectoryService::Serve(const RemoveShard& request, const Actor& actor) {
+  const ShardId id = request.shard;
+  ShardState state = *local_.store->state();
+  const ForgetShard forget = {.shard = id, .directory = state.directory};
+  const UnlistShard unlist = {.shard = id, .expected_version = state.directory.version};
+  KIWI_RETURN_IF_ERROR(ApplyDirectoryChange(state, unlist));
+  // Log a no-op in the user's name, so that the user's rights are checked before other shards act.
+  KIWI_RETURN_IF_ERROR(local_.LogDurably(CreateDirectory(), actor));
+  if (forget.directory.Find(id) == nullptr) return id;
+
+  for (const ShardInfo& shard : forget.directory.shards) {
+    if (shard.id != kFirstShard && (shard.id == id) != request.force)
+      KIWI_RETURN_IF_ERROR(AskToForget(shard.id, forget));
+  }
+  KIWI_RETURN_IF_ERROR(local_.LogDurably(unlist, actor));
+  KIWI_LOG(kInfo, "removed a shard shard={} force={}", id, request.force);
+  return id;
+}
+
+Status DirectoryService::AskToForget(ShardId asked, const ForgetShard& change) {
+  Status status =
+      local_.waiter->CallLeader(asked, Method::kForget, Encode(change), kForgetTimeoutMs).status();
+  if (status.ok() || status.code() == StatusCode::kBusy ||
+      status.code() == StatusCode::kInvalidArgument) {
+    return status;
+  }
+  const bool may_be_electing = status.code() == StatusCode::kNotLeader;
+  return {may_be_electing ? StatusCode::kBusy : StatusCode::kInvalidArgument,
+          fmt::format("shard {} cannot confirm that shard {} has no slots ({}){}", asked,
+                      change.shard, status.message(),
+                      asked == change.shard ? "; if it is lost for good, add FORCE" : "")};
+}
+
+}  // namespace kiwi::shards

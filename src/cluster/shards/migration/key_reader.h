@@ -1,0 +1,132 @@
+// Reads the keys of migrating slots, and their later changes, for the target.
+//
+// Everything goes through one queue, which the target applies in order. A key is current if its
+// value and all its changes have been queued, and stale otherwise. At first all keys are stale, and
+// a scan queues their values.
+//
+// A write to a large current key is queued as a command, which the target repeats with the source's
+// timestamp. The command's other keys are made current first. Any other change only marks its key
+// stale, and the next round queues the value again. That is correct for every write, and cheap for
+// a small key however often it changes.
+#pragma once
+
+#include <cstdint>
+#include <deque>
+#include <string>
+#include <string_view>
+#include <unordered_set>
+#include <vector>
+
+#include "base/function_ref.h"
+#include "base/hash.h"
+#include "base/mutex.h"
+#include "base/status.h"
+#include "cluster/shards/log/migration_log.h"
+#include "cluster/shards/node/local_shard.h"
+#include "commands/keys/dump.h"
+#include "keyspace/change.h"
+
+namespace kiwi::shards {
+
+struct Chunk {
+  std::string keys;    // Encoded commands::ChunkEntry values.
+  uint64_t count = 0;  // Keys that begin in this chunk.
+  uint64_t growth_bytes = 0;
+  int64_t work_ns = 0;  // Estimated time for applying it.
+};
+
+// Returns the error of a migration that cannot catch up with the writes.
+Status KeysChangeTooFast();
+
+// One thread calls the public methods, without holding a stripe. A keyspace has at most one reader
+// at a time.
+class KeyReader final : private keyspace::SlotWatch::Listener {
+ public:
+  using Send = FunctionRef<Status(Chunk)>;
+
+  // Converts all times to Unix times with the same `unix_offset_ms`, so that a clock change does not alter their
+  // differences.
+  KeyReader(const LocalShard& local, SlotSet slots, int64_t unix_offset_ms);
+  ~KeyReader() override;
+  KeyReader(const KeyReader&) = delete;
+  KeyReader& operator=(const KeyReader&) = delete;
+
+  // Returns the memory of the slots that the scan has not finished: all slots at first, and 0 after the first round.
+  uint64_t Bytes() const;
+  // Sends everything that changed before the call; the first round sends all keys. The reader is
+  // unusable after an error.
+  Status SendRound(Send send);
+
+ private:
+  using Keys = std::unordered_set<std::string, StringHash, std::equal_to<>>;
+  struct Item {
+    commands::ChunkEntry entry;
+    commands::HeldPieces pieces = nullptr;  // The value of a large key, which `entry` lacks.
+    uint64_t growth_bytes = 0;
+    int64_t work_ns = 0;
+    uint64_t charged_bytes = 0;  // Its share of backlog_bytes_.
+  };
+  // How the changes of the current write reach the target: as whole values, as the command, or as an HDEL.
+  enum class Route : uint8_t { kValues, kCommand, kExpiredFields };
+
+  void BeginWrite(const keyspace::Db& db) override;
+  void EndWrite(const keyspace::Db& db, bool complete) override;
+  void OnKeyChanged(uint16_t slot, std::string_view key) override;
+  void OnFieldsExpired(std::string_view key, const keyspace::ExpiredFields& fields) override;
+  void OnKeysReplaced() override;
+
+  uint64_t BytesOfKeys() const;  // Returns the memory of the objects named in keys_.
+
+  bool IsCurrent(std::string_view key) const KIWI_REQUIRES(mu_);
+  void MakeStale(std::string_view key) KIWI_REQUIRES(mu_);
+  void MakeCurrent(std::string_view key) KIWI_REQUIRES(mu_);
+  void QueueWrite(commands::RepeatedWrite write, uint64_t growth_bytes, int64_t work_ns)
+      KIWI_REQUIRES(mu_);
+  void Queue(Item item, uint64_t bytes) KIWI_REQUIRES(mu_);
+  void Charge(uint64_t bytes) KIWI_REQUIRES(mu_);
+
+  void Listen(Listener* listener);
+  // Returns a view of database 0 that includes expired keys.
+  keyspace::Db StoredKeys() const;
+  // Returns the queue item for a key. The caller holds the key's stripe. `object` is null for a missing key.
+  Item ReadKey(std::string_view key, const keyspace::Object* object) const;
+  void ReadPage();
+  // Queues the value of one stale key of this round. Returns false if none is left.
+  bool ReadStaleKey();
+  // Sends the items that are queued now. The last ones may stay in chunk_ until that is full.
+  Status SendQueued(Send send);
+  Status SendItem(Item item, Send send);
+  Status SendEntry(const commands::ChunkEntry& entry, uint64_t growth_bytes, int64_t work_ns,
+                   Send send);
+
+  const LocalShard local_;
+  const SlotSet slots_;
+  const int64_t unix_offset_ms_;
+
+  // Reader's thread only.
+  std::deque<uint16_t> unread_;  // Slots that the scan has not finished.
+  Chunk chunk_;
+
+  // Applier only; these describe the current write.
+  Route route_ = Route::kValues;
+  bool changed_ = false;
+  std::vector<std::string_view> keys_;
+  uint64_t bytes_before_ = 0;
+  int64_t begin_ns_ = 0;
+
+  // A key turns current or stale only while both mu_ and the key's stripe are held.
+  mutable Mutex mu_;
+  uint32_t scan_slot_ KIWI_GUARDED_BY(mu_) = 0;  // The scan has finished all lower slots.
+  uint64_t cursor_ KIWI_GUARDED_BY(mu_) = 0;     // The scan's place in the next slot.
+  Keys early_ KIWI_GUARDED_BY(mu_);              // Keys queued before the scan reached them.
+  Keys this_round_ KIWI_GUARDED_BY(mu_);         // Stale keys that this round must send again.
+  Keys next_round_ KIWI_GUARDED_BY(mu_);
+  std::deque<Item> queue_ KIWI_GUARDED_BY(mu_);
+  uint64_t backlog_bytes_ KIWI_GUARDED_BY(mu_) = 0;  // memory of the key sets and queued writes
+  uint64_t backlog_bytes_max_ KIWI_GUARDED_BY(mu_) = 0;
+  // Bytes of large values that may still be queued without charge, since they share memory with the keyspace.
+  uint64_t shared_bytes_left_ KIWI_GUARDED_BY(mu_) = 0;
+  Status error_ KIWI_GUARDED_BY(mu_);  // After an error no key is current.
+};
+
+}  // namespace kiwi::shards

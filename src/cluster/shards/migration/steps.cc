@@ -1,0 +1,203 @@
+#include "cluster/shards/migration/steps.h"
+
+#include <algorithm>
+#include <memory>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/fields.h"
+#include "cluster/shards/core/check_in.h"
+#include "cluster/shards/log/migration_log.h"
+#include "cluster/shards/node/local_shard.h"
+#include "request/batch.h"
+
+namespace kiwi::shards {
+
+// --- Channel ---
+
+Status Channel::Log(const Step& step) const {
+  return local_.waiter->Log(commands::MakeStepCommand(step));
+}
+
+Status Channel::Sync() const {
+  constexpr int64_t kTimeoutMs = 3000;
+  return local_.waiter->AwaitSynced(kTimeoutMs);
+}
+
+Channel::Pending Channel::Send(const StepRequest& request, std::string_view keys,
+                               int64_t timeout_ms) const {
+  const Step& step = request.step;
+  const ShardId to = step.kind < StepKind::kBegin ? step.migration.source : step.migration.target;
+  const Method method =
+      step.kind == StepKind::kChunk ? Method::kMigrationChunk : Method::kMigrationStep;
+  std::string bytes = Encode(request);
+  bytes.append(keys);
+  return local_.waiter->SendToLeader(to, method, std::move(bytes), timeout_ms);
+}
+
+// Does nothing if the witness is the target, which logs the commit anyway when it activates the slots.
+Status Channel::SendToWitness(const Migration& migration) const {
+  constexpr int64_t kTimeoutMs = 2000;
+  const ShardId witness = WitnessOf(migration.source, local_.store->state()->directory);
+  if (witness == migration.target || witness == kNoShard) return {};
+  const StepRequest request = {.step = {StepKind::kWitness, migration}};
+  const Result<std::string> reply =
+      local_.waiter->CallLeader(witness, Method::kMigrationStep, Encode(request), kTimeoutMs);
+  if (reply.ok()) return {};
+  return {StatusCode::kBusy, "the witness, " + ShardName(witness) +
+                                 ", does not answer: " + std::string(reply.status().message())};
+}
+
+// --- StepServer ---
+
+namespace {
+
+Status TargetIsFull() {
+  return {StatusCode::kInvalidArgument,
+          "the target is full; raise maxmemory or migrate fewer slots"};
+}
+
+Status TargetIsPurging() { return {StatusCode::kBusy, "the target is deleting old keys"}; }
+
+}  // namespace
+
+StepServer::StepServer(const LocalShard& local, request::MemoryBudget* memory, Evict evict)
+    : local_(local), memory_(*memory), evict_(std::move(evict)) {
+  const auto post = [this](std::string bytes, const Bus::Reply& reply) {
+    if (!thread_.Post([this, request = std::move(bytes), reply]() mutable {
+          Serve(std::move(request), reply);
+        }))
+      reply(Status(StatusCode::kUnavailable, "the node takes no requests now"));
+  };
+  local.bus->HandleOnLeader(Method::kMigrationStep, post);
+  local.bus->HandleOnLeader(Method::kMigrationChunk, post);
+  local.store->Subscribe([this] { thread_.Wake(); });
+}
+
+Status StepServer::Start() {
+  return thread_.Start("kiwi-import", /*period_ms=*/250, [this] { Tick(); });
+}
+
+void StepServer::Serve(std::string bytes, const Bus::Reply& reply) {
+  std::string_view rest = bytes;
+  StepRequest request;
+  if (!Get(&rest, &request) || request.step.kind < StepKind::kInquire)
+    return reply(Status(StatusCode::kInvalidArgument, "the request is malformed"));
+  if (request.step.kind != StepKind::kWitness && !local_.serves())
+    return reply(local_.CheckServes());
+  if (request.step.kind == StepKind::kChunk) {
+    bytes.erase(0, bytes.size() - rest.size());
+    return StoreChunk(request, std::move(bytes), reply);
+  }
+  reply(MakeReply(ApplyAndSync(request)));
+}
+
+Status StepServer::ApplyAndSync(const StepRequest& request) {
+  const StepKind kind = request.step.kind;
+  if (kind == StepKind::kBegin || kind == StepKind::kReady)
+    KIWI_RETURN_IF_ERROR(CheckOffer(request));
+  KIWI_RETURN_IF_ERROR(channel_.Log(request.step));
+  // kBegin needs no sync: losing it only fails the migration.
+  return kind == StepKind::kBegin ? Status() : channel_.Sync();
+}
+
+// Proposes a chunk, and replies once it is applied. It waits for no sync, because the sync of kReady covers all chunks.
+void StepServer::StoreChunk(const StepRequest& request, std::string keys, const Bus::Reply& reply) {
+  if (!request.urgent && local_.node->proposer().holds_bulk())
+    return reply(Status(StatusCode::kBusy, "the target is waiting for a checkpoint"));
+  // Refuse the chunk while old keys are being purged. Applying would refuse it too, but each retry would fill the log.
+  const std::shared_ptr<const ShardState> state = local_.store->state();
+  if (const Migration* const import = CurrentImport(*state);
+      import != nullptr && state->garbage.Overlaps(import->slots))
+    return reply(TargetIsPurging());
+  const uint64_t bytes = std::max<uint64_t>(request.growth_bytes, 1);
+  if (const Status status = Reserve(bytes); !status.ok()) return reply(status);
+  const auto done = [this, bytes, reply](const Status& status) {
+    memory_.Return(bytes);
+    reply(MakeReply(status));
+  };
+  local_.store->Propose(commands::MakeStepCommand(request.step, std::move(keys)), done,
+                        request.urgent ? 0 : bytes);
+}
+
+Result<std::string> StepServer::MakeReply(const Status& status) const {
+  if (!status.ok()) return status;
+  return Encode(channel_.UnixMs());
+}
+
+Status StepServer::CheckOffer(const StepRequest& request) const {
+  if (local_.node->feature_level() < request.feature_level)
+    return {StatusCode::kInvalidArgument, "the target runs an older version; upgrade it first"};
+  if (request.step.kind == StepKind::kBegin) KIWI_RETURN_IF_ERROR(CheckRoom(request.growth_bytes));
+  if (local_.store->users_version() < std::max<uint64_t>(request.shared_version, 1))
+    return {StatusCode::kBusy, "the target lacks the latest users, functions or settings"};
+  return {};
+}
+
+Status StepServer::CheckRoom(uint64_t bytes) const {
+  const uint64_t limit = MemoryLimit();
+  if (limit == 0 || memory_.FitsAlone(limit, bytes)) return {};
+  const std::shared_ptr<const ShardState> state = local_.store->state();
+  if (!state->garbage.empty()) return TargetIsPurging();
+  const double share = EvictableShare(*local_.keyspace);
+  if (share == 0 || bytes > limit) return TargetIsFull();
+  const std::vector<uint64_t> slot_bytes = MeasureSlots(*local_.keyspace);
+  uint64_t owned_bytes = 0;
+  state->owned.ForEach([&](uint16_t slot) { owned_bytes += slot_bytes[slot]; });
+  const auto evictable = static_cast<uint64_t>(share * static_cast<double>(owned_bytes));
+  return memory_.FitsAlone(limit + evictable, bytes) ? Status() : TargetIsFull();
+}
+
+Status StepServer::Reserve(uint64_t bytes) {
+  constexpr int kAttemptsMax = 32;
+  for (int attempt = 0; attempt < kAttemptsMax; ++attempt) {
+    if (memory_.Take(MemoryLimit(), bytes)) return {};
+    if (!local_.store->state()->garbage.empty()) return TargetIsPurging();
+    // If nothing can be evicted, try once more, because clients' writes may have evicted enough meanwhile.
+    if (!evict_(bytes)) return memory_.Take(MemoryLimit(), bytes) ? Status() : TargetIsFull();
+    // Wait for the evictions by logging an empty record after them. Otherwise the next attempt
+    // could choose the same keys, and count their bytes twice.
+    KIWI_RETURN_IF_ERROR(local_.waiter->Log({std::string(commands::kExpireCommand)}));
+  }
+  return {StatusCode::kBusy, "the target is evicting keys"};
+}
+
+uint64_t StepServer::MemoryLimit() const {
+  return static_cast<uint64_t>(local_.keyspace->Get(&keyspace::KeyspaceOptions::maxmemory));
+}
+
+void StepServer::Tick() {
+  if (!local_.node->is_leader() || !local_.serves()) return;
+  const std::shared_ptr<const ShardState> state = local_.store->state();
+  if (!state->garbage.empty()) Purge();
+  if (const Migration* const import = CurrentImport(*state)) WatchImport(*import);
+}
+
+void StepServer::Purge() {
+  if (purging_.exchange(true)) return;
+  local_.store->Propose(commands::MakePurgeCommand(), [this](const Status& status) {
+    purging_ = false;
+    if (status.ok()) thread_.Wake();
+  });
+}
+
+// Asks the source about an idle import, and gives it up after ten minutes of silent copying. This matters only
+// if the source is gone or has lost its log, because otherwise the source ends the migration.
+void StepServer::WatchImport(const Migration& import) {
+  constexpr int64_t kInquireMs = 5000;
+  constexpr int64_t kAbandonMs = 600'000;
+  if (import != watched_) {
+    watched_ = import;
+    changed_ms_ = inquired_ms_ = channel_.NowMs();
+  }
+  if (channel_.NowMs() - inquired_ms_ < kInquireMs) return;
+  inquired_ms_ = channel_.NowMs();
+  (void)channel_.Send({.step = {StepKind::kInquire, import}}, {}, kInquireMs);
+  if (import.phase != Phase::kCopying || inquired_ms_ - changed_ms_ < kAbandonMs) return;
+  Step step{StepKind::kGiveUp, import};
+  step.migration.error = "the source has sent nothing for ten minutes";
+  (void)channel_.Log(step);
+}
+
+}  // namespace kiwi::shards

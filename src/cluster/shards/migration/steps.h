@@ -1,0 +1,104 @@
+// Both ends of a migration's steps. Channel logs steps, and sends them to other shards. StepServer
+// applies the steps that other shards send, and cleans up after migrations.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <string>
+#include <string_view>
+#include <tuple>
+
+#include "base/status.h"
+#include "cluster/shards/core/migration.h"
+#include "cluster/shards/node/local_shard.h"
+#include "request/maxmemory.h"
+
+namespace kiwi::shards {
+
+// A request for another shard to apply a step. The keys of a chunk follow it on the wire.
+struct StepRequest {
+  Step step;
+  // Memory needed by the slots of a kBegin, or the keys of a kChunk.
+  uint64_t growth_bytes = 0;
+  // The source's feature level and commands::SharedVersion. The target refuses the slots until it has reached both.
+  uint64_t feature_level = 0;
+  uint64_t shared_version = 0;
+  bool urgent = false;  // The slots are frozen, so the chunk does not yield to clients.
+
+  static auto Fields(auto& r) {
+    return std::tie(r.step, r.growth_bytes, r.feature_level, r.shared_version, r.urgent);
+  }
+};
+
+// Blocking calls to this shard's log, and to the leader of another shard. Thread-safe. The calls
+// fail with kUnavailable once the node stops.
+class Channel {
+ public:
+  // The reply to a StepRequest is the encoded Unix time of the other shard, in milliseconds.
+  using Pending = Waiter::Pending;
+
+  explicit Channel(const LocalShard& local) : local_(local) {}
+
+  // Applies a step through this shard's log. The errors are those of Store::Propose.
+  Status Log(const Step& step) const;
+  // Waits until a majority has synced all that this node has applied.
+  Status Sync() const;
+
+  // Sends the request to the shard in whose log the step belongs.
+  Pending Send(const StepRequest& request, std::string_view keys, int64_t timeout_ms) const;
+  Result<std::string> Await(Pending& pending) const { return local_.waiter->Await(pending); }
+
+  // Makes this shard's witness (cluster/shards/core/check_in.h) log and sync a committed migration. All errors are kBusy.
+  Status SendToWitness(const Migration& migration) const;
+
+  int64_t NowMs() const { return local_.NowMs(); }
+  int64_t UnixMs() const { return local_.node->running_clock().UnixUs() / 1000; }
+
+ private:
+  const LocalShard local_;
+};
+
+// Applies the steps that other shards send to this shard's leader, on a background thread. One
+// thread calls Start and Stop.
+class StepServer {
+ public:
+  // Proposes evictions that free up to `bytes`. Returns false if it proposes none.
+  using Evict = std::function<bool(uint64_t bytes)>;
+
+  // Create before the node starts. `memory` and this object must outlive the Raft node's threads.
+  StepServer(const LocalShard& local, request::MemoryBudget* memory, Evict evict);
+
+  Status Start();
+  void Stop() { thread_.Stop(); }
+
+ private:
+  void Serve(std::string bytes, const Bus::Reply& reply);
+  Status ApplyAndSync(const StepRequest& request);
+  void StoreChunk(const StepRequest& request, std::string keys, const Bus::Reply& reply);
+  Result<std::string> MakeReply(const Status& status) const;
+  // Returns an error if this shard cannot take the slots now.
+  Status CheckOffer(const StepRequest& request) const;
+  // Returns an error if `bytes` cannot fit under maxmemory even with evictions, so that a hopeless import evicts no
+  // keys.
+  Status CheckRoom(uint64_t bytes) const;
+  // Reserves `bytes` in the MemoryBudget, and evicts keys if that is needed and allowed.
+  Status Reserve(uint64_t bytes);
+  uint64_t MemoryLimit() const;
+
+  void Tick();
+  void Purge();
+  void WatchImport(const Migration& import);
+
+  const LocalShard local_;
+  request::MemoryBudget& memory_;
+  const Evict evict_;
+  const Channel channel_{local_};
+  std::atomic<bool> purging_{false};  // A purge command has been proposed and not finished.
+  Migration watched_;                 // The current import, as last seen.
+  int64_t changed_ms_ = 0;            // Monotonic time at which watched_ last changed.
+  int64_t inquired_ms_ = 0;           // Monotonic time of the last kInquire or change.
+  ServiceThread thread_;
+};
+
+}  // namespace kiwi::shards

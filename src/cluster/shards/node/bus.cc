@@ -1,0 +1,339 @@
+#include "cluster/shards/node/bus.h"
+
+#include <algorithm>
+#include <optional>
+#include <tuple>
+#include <utility>
+#include <vector>
+
+#include "base/check.h"
+#include "base/fields.h"
+#include "cluster/shards/node/store.h"
+#include "raft/node/node.h"
+
+namespace kiwi::shards {
+
+// --- RaftSelf ---
+
+std::shared_ptr<const ShardState> RaftSelf::state() const { return store_.state(); }
+
+uint64_t RaftSelf::id() const { return node_.id(); }
+
+uint64_t RaftSelf::leader() const { return node_.leader(); }
+
+Group RaftSelf::group() const {
+  Group group;
+  node_.driver().Inspect([&](const raft::Core& /*core*/, const raft::Membership& membership) {
+    group = {membership.cluster_id, membership.shard, membership.generation};
+  });
+  return group;
+}
+
+Leadership RaftSelf::leadership() const {
+  Leadership leadership;
+  node_.driver().Inspect([&](const raft::Core& core, const raft::Membership& /*membership*/) {
+    leadership.node = node_.leader();
+    leadership.term = core.term();
+  });
+  if (const auto member = node_.FindMember(leadership.node))
+    leadership.address = {member->raft_host, member->raft_port};
+  return leadership;
+}
+
+std::vector<Address> RaftSelf::peers() const {
+  std::vector<Address> peers;
+  for (const raft::Member& member : node_.membership().members) {
+    if (member.id != id()) peers.push_back({member.raft_host, member.raft_port});
+  }
+  return peers;
+}
+
+// --- Bus ---
+
+namespace {
+
+// The head of a reply. The body that follows is the handler's result, or the message of an error.
+struct BusReplyHead {
+  StatusCode code = StatusCode::kOk;
+  bool handled = false;
+  // On a refusal: the newest generation of the caller's shard that the called node knows.
+  uint64_t generation = 0;
+  std::optional<Leadership> leader;
+
+  static auto Fields(auto& h) { return std::tie(h.code, h.handled, h.generation, h.leader); }
+};
+
+raft::CallMessage EncodeBusReply(Result<std::string> result, BusReplyHead head) {
+  head.code = result.status().code();
+  return {Encode(head), result.ok() ? *std::move(result) : std::string(result.status().message())};
+}
+
+// Builds the Status for another node's error. A code that this build does not know becomes kSerialization.
+Status RemoteError(StatusCode code, std::string message) {
+  const bool known = code > StatusCode::kOk && code <= StatusCode::kAborted;
+  return {known ? code : StatusCode::kSerialization, std::move(message)};
+}
+
+uint64_t GenerationOf(ShardId id, const Self& self) {
+  const std::shared_ptr<const ShardState> state = self.state();
+  const ShardInfo* const shard = state->directory.Find(id);
+  return shard != nullptr ? shard->generation : 0;
+}
+
+std::optional<Address> ListedAddress(const Self& self) {
+  const std::shared_ptr<const ShardState> state = self.state();
+  const ShardInfo* const shard = state->directory.Find(state->id);
+  const NodeInfo* const node = shard != nullptr ? shard->FindNode(self.id()) : nullptr;
+  return node != nullptr ? std::optional(node->address) : std::nullopt;
+}
+
+}  // namespace
+
+struct RequestHead {
+  Method method = {};
+  Group from;
+  ShardId shard = kNoShard;  // The receiver's shard, and its generation as the sender knows it.
+  uint64_t generation = 0;
+  std::optional<Address> sender;  // The sender's address, as its own directory lists it.
+
+  bool CrossesShards() const { return shard != kNoShard && shard != from.shard; }
+  static auto Fields(auto& h) {
+    return std::tie(h.method, h.from, h.shard, h.generation, h.sender);
+  }
+};
+
+Bus::Bus(raft::Calls* calls, const Self* self) : calls_(*calls), self_(*self) {
+  calls_.SetCallee(raft::CallService::kShards, this);
+}
+
+void Bus::Handle(Method method, Handler handler) {
+  const bool added = handlers_.emplace(method, std::move(handler)).second;
+  KIWI_CHECK(added, "two services handle the same method");
+}
+
+void Bus::HandleOnLeader(Method method, Handler handler) {
+  Handle(method, std::move(handler));
+  for_leader_.insert(method);
+}
+
+void Bus::Call(const Address& to, Method method, std::string request, int64_t timeout_ms,
+               Reply done) {
+  Try(to, kNoShard, method, std::make_shared<const std::string>(std::move(request)), timeout_ms,
+      [done = std::move(done)](Result<std::string> result, const Delivery&) {
+        done(std::move(result));
+      });
+}
+
+void Bus::Try(const Address& to, ShardId shard, Method method,
+              std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done) {
+  // A removed or outdated (barred) node misses changes of users, so its clients must not act on other nodes.
+  if (self_.barred()) return done(Status(StatusCode::kConfig, "this node is barred"), {});
+  const Group own = self_.group();
+  auto on_reply = [done = std::move(done), own, successor = successor_](
+                      Result<raft::CallMessage> reply, bool sent) {
+    if (!reply.ok()) return done(reply.status(), {sent});
+    const std::optional<BusReplyHead> head = Decode<BusReplyHead>(reply->head);
+    if (!head) return done(Status(StatusCode::kSerialization, "a reply is malformed"), {true});
+    if (head->generation > own.generation) *successor = head->generation;
+    if (head->code == StatusCode::kOk) return done(std::move(reply->body), {true, head->leader});
+    done(RemoteError(head->code, std::move(reply->body)), {head->handled, head->leader});
+  };
+  calls_.Call({.host = to.host,
+               .port = to.port,
+               .head = Encode(RequestHead{method, own, shard, GenerationOf(shard, self_),
+                                          ListedAddress(self_)}),
+               .body = std::move(request),
+               .bulk = method == Method::kMigrationChunk,
+               .timeout_ms = timeout_ms},
+              std::move(on_reply));
+}
+
+Status Bus::Admit(const RequestHead& head) const {
+  const auto refusal = [](const std::string& why) {
+    return Status(StatusCode::kConfig, "the called node " + why);
+  };
+  if (!handlers_.contains(head.method)) return refusal("does not know this request; upgrade it");
+  if (head.method == Method::kSpareState) return {};
+  const Group own = self_.group();
+  if (own.cluster_id == 0 && head.shard != kNoShard && watch_) watch_(head.shard);
+  if (own.cluster_id == 0) return refusal("is blank");
+  if (own.cluster_id != head.from.cluster_id) return refusal("belongs to another cluster");
+  if (head.shard != kNoShard && head.shard != own.shard)
+    return refusal("does not belong to " + ShardName(head.shard));
+  if (head.generation > own.generation) *successor_ = head.generation;
+  if (head.generation > own.generation || self_.barred()) return refusal("is barred");
+  if (head.from.generation < GenerationOf(head.from.shard, self_))
+    return refusal("knows of a later recovery of this shard");
+  return {};
+}
+
+void Bus::OnCall(raft::CallMessage request, raft::Callee::Reply reply) {
+  const std::optional<RequestHead> head = Decode<RequestHead>(request.head);
+  if (head && head->CrossesShards() && self_.state()->directory.shards.size() <= 1) {
+    MutexLock lock(mu_);
+    last_caller_ = head->sender;
+  }
+  const Status admitted =
+      head ? Admit(*head) : Status(StatusCode::kSerialization, "a request is malformed");
+  if (!admitted.ok()) {
+    const bool ours = head && head->from.cluster_id == self_.group().cluster_id;
+    return reply(
+        EncodeBusReply(admitted, {.generation = ours ? GenerationOf(head->from.shard, self_) : 0}));
+  }
+  std::optional<Leadership> leader;
+  if (for_leader_.contains(head->method)) leader = self_.leadership();
+  if (leader && leader->node != self_.id())
+    return reply(EncodeBusReply(Status(StatusCode::kNotLeader, "the called node does not lead"),
+                                {.leader = leader}));
+  handlers_.at(head->method)(
+      std::move(request.body), [leader, reply = std::move(reply)](Result<std::string> result) {
+        reply(EncodeBusReply(std::move(result), {.handled = true, .leader = leader}));
+      });
+}
+
+std::optional<Address> Bus::LastCaller() const {
+  MutexLock lock(mu_);
+  return last_caller_;
+}
+
+RefusingBus::RefusingBus(raft::Calls* calls, Watch watch) : watch_(std::move(watch)) {
+  calls->SetCallee(raft::CallService::kShards, this);
+}
+
+void RefusingBus::OnCall(raft::CallMessage request, raft::Callee::Reply reply) {
+  const std::optional<RequestHead> head = Decode<RequestHead>(request.head);
+  if (head && head->CrossesShards()) watch_(head->from);
+  reply(
+      EncodeBusReply(Status(StatusCode::kConfig, "the called node lacks cluster-enabled yes"), {}));
+}
+
+// --- Router ---
+
+namespace {
+
+// Bounds the nodes that one call tries. The shard's size does not, because redirects may name unlisted nodes.
+constexpr size_t kTriedNodesMax = 32;
+
+}  // namespace
+
+// The state of one call of CallLeader, which has one request in flight at a time.
+struct Router::Search {
+  ShardId shard = kNoShard;
+  Method method = {};
+  std::shared_ptr<const std::string> request;
+  int64_t deadline_ms = 0;
+  Bus::Reply done;
+  std::vector<Address> tried;
+  Status error;  // the result if no further node can be tried
+};
+
+void Router::NoteLeader(ShardId shard, uint64_t node, uint64_t term) {
+  Note(shard, {.node = node, .term = term});
+}
+
+void Router::Note(ShardId shard, const Leadership& leader) {
+  if (leader.node == 0) return;
+  const int64_t now_ms = NowMs();
+  MutexLock lock(mu_);
+  Route& route = routes_[shard];
+  if (leader.term < route.leader.term && now_ms - route.noted_ms < kTermTrustedMs) return;
+  if (leader.node != route.leader.node || leader.address.port != 0) route.leader = leader;
+  route.leader.term = leader.term;
+  route.noted_ms = now_ms;
+}
+
+void Router::SetSilent(ShardId shard, std::optional<Address> node) {
+  MutexLock lock(mu_);
+  routes_[shard].silent = std::move(node);
+}
+
+std::optional<NodeInfo> Router::LeaderOf(ShardId shard) const {
+  const std::shared_ptr<const ShardState> state = self_.state();
+  const ShardInfo* const info = state->directory.Find(shard);
+  if (info == nullptr || info->nodes.empty()) return std::nullopt;
+  const NodeInfo* leader = nullptr;
+  if (shard == state->id) {
+    leader = info->FindNode(self_.leader());
+  } else {
+    MutexLock lock(mu_);
+    if (const auto route = routes_.find(shard); route != routes_.end())
+      leader = info->FindNode(route->second.leader.node);
+  }
+  return leader != nullptr ? *leader : info->nodes.front();
+}
+
+std::optional<NodeInfo> Router::OwnerOf(uint16_t slot) const {
+  return LeaderOf(self_.state()->directory.slots.At(slot).owner);
+}
+
+void Router::CallLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms,
+                        Bus::Reply done) {
+  const std::shared_ptr<const ShardState> state = self_.state();
+  const ShardInfo* const info = state->directory.Find(shard);
+  const auto search = std::make_shared<Search>(Search{
+      .shard = shard,
+      .method = method,
+      .request = std::make_shared<const std::string>(std::move(request)),
+      .deadline_ms = NowMs() + timeout_ms,
+      .done = std::move(done),
+      .error = {StatusCode::kNotFound, "the directory has no shard " + std::to_string(shard)}});
+  if (shard == self_.group().shard) {
+    search->error = {StatusCode::kNotLeader, ShardName(shard) + " has no leader within reach"};
+    return TryNext(search, self_.leadership().address);
+  }
+  TryNext(search, info != nullptr ? FirstChoice(*info) : Address());
+}
+
+Address Router::FirstChoice(const ShardInfo& shard) const {
+  MutexLock lock(mu_);
+  const auto found = routes_.find(shard.id);
+  if (found == routes_.end()) return {};
+  const Route& route = found->second;
+  if (route.silent) {
+    const auto silent = std::ranges::find(shard.nodes, *route.silent, &NodeInfo::address);
+    return shard.nodes.end() - silent < 2 ? Address() : (silent + 1)->address;
+  }
+  if (route.leader.address.port != 0) return route.leader.address;
+  const NodeInfo* const leader = shard.FindNode(route.leader.node);
+  return leader != nullptr ? leader->address : Address();
+}
+
+void Router::TryNext(const std::shared_ptr<Search>& search, Address choice) {
+  const auto usable = [&](const Address& address) {
+    return address.port != 0 && std::ranges::count(search->tried, address) == 0;
+  };
+  const std::shared_ptr<const ShardState> state = self_.state();
+  const ShardInfo* const info = state->directory.Find(search->shard);
+  if (!usable(choice) && info != nullptr) {
+    const auto node = std::ranges::find_if(info->nodes, usable, &NodeInfo::address);
+    if (node != info->nodes.end()) choice = node->address;
+  }
+  const int64_t left_ms = search->deadline_ms - NowMs();
+  const bool exhausted =
+      !search->tried.empty() && (left_ms <= 0 || search->tried.size() >= kTriedNodesMax);
+  if (!usable(choice) || exhausted) return search->done(search->error);
+  search->tried.push_back(choice);
+  bus_.Try(choice, search->shard, search->method, search->request, left_ms,
+           [this, search](Result<std::string> result, const Bus::Delivery& delivery) {
+             OnOutcome(search, std::move(result), delivery);
+           });
+}
+
+void Router::OnOutcome(const std::shared_ptr<Search>& search, Result<std::string> result,
+                       const Bus::Delivery& delivery) {
+  if (!delivery.leader) {
+    if (result.status().code() == StatusCode::kBusy) return search->done(result.status());
+    SetSilent(search->shard, search->tried.back());
+    if (delivery.maybe_handled) return search->done(std::move(result));
+    if (search->error.code() != StatusCode::kNotLeader) search->error = result.status();
+    return TryNext(search, {});
+  }
+  SetSilent(search->shard, std::nullopt);
+  Note(search->shard, *delivery.leader);
+  if (delivery.maybe_handled) return search->done(std::move(result));
+  search->error = {StatusCode::kNotLeader,
+                   ShardName(search->shard) + " has no leader within reach"};
+  TryNext(search, delivery.leader->address);
+}
+
+}  // namespace kiwi::shards

@@ -1,0 +1,243 @@
+// Requests between the nodes of different shards. Bus calls a node by its address, and Router finds
+// a shard's leader. They use the raft.port, so the nodes prove raft.secret to each other, and use
+// TLS if the members of a cluster do.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <memory>
+#include <optional>
+#include <set>
+#include <string>
+#include <tuple>
+#include <utility>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/mutex.h"
+#include "base/status.h"
+#include "cluster/shards/core/state.h"
+#include "raft/transport/calls.h"
+
+namespace kiwi::raft {
+class Node;
+}  // namespace kiwi::raft
+
+namespace kiwi::shards {
+
+class Store;
+
+struct Leadership {
+  uint64_t node = 0;  // 0 if no leader is known
+  uint64_t term = 0;
+  Address address;  // port 0 if unknown
+
+  static auto Fields(auto& l) { return std::tie(l.node, l.term, l.address); }
+};
+
+// Identifies the node's Raft group. The cluster id of a blank node is 0.
+struct Group {
+  uint64_t cluster_id = 0;
+  ShardId shard = kNoShard;
+  uint64_t generation = 0;
+
+  static auto Fields(auto& g) { return std::tie(g.cluster_id, g.shard, g.generation); }
+};
+
+// Gives the bus this node's state, leader and peers. Implementations are thread-safe, and never wait for a disk.
+class Self {
+ public:
+  virtual ~Self() = default;
+
+  virtual std::shared_ptr<const ShardState> state() const = 0;
+  virtual uint64_t id() const = 0;
+  // Returns the id of the shard's leader, or 0. Takes no lock.
+  virtual uint64_t leader() const = 0;
+  // Returns true once this node knows that it was removed, or that a recovery has replaced its shard. Takes no lock.
+  virtual bool barred() const = 0;
+  // group, leadership and peers take the lock of the Raft core.
+  virtual Group group() const = 0;
+  virtual Leadership leadership() const = 0;
+  virtual std::vector<Address> peers() const = 0;  // the other members of the shard
+};
+
+class RaftSelf final : public Self {
+ public:
+  // The pointers must outlive this object.
+  RaftSelf(const Store* store, raft::Node* node, std::function<bool()> barred)
+      : store_(*store), node_(*node), barred_(std::move(barred)) {}
+
+  std::shared_ptr<const ShardState> state() const override;
+  uint64_t id() const override;
+  uint64_t leader() const override;
+  bool barred() const override { return barred_(); }
+  Group group() const override;
+  Leadership leadership() const override;
+  std::vector<Address> peers() const override;
+
+ private:
+  const Store& store_;
+  raft::Node& node_;
+  const std::function<bool()> barred_;
+};
+
+// The numbers are part of the wire format.
+enum class Method : uint8_t {
+  // cluster/shards/directory uses 1 to 9.
+  kCheckIn = 1,
+  kReport = 2,
+  kAnnounce = 3,
+  kAdminister = 4,
+  kForget = 5,
+  kVouch = 6,
+  // cluster/shards/migration uses 10 to 19.
+  kMigrationStep = 10,
+  kMigrationChunk = 11,  // Sent as bulk traffic, so that it does not delay other calls.
+  // cluster/shards/publish uses 20.
+  kPublish = 20,
+  // cluster/shards/shared uses 21 to 29.
+  kSharedChange = 21,
+  kSharedLacking = 22,
+  kSharedCopy = 23,
+  // cluster/shards/balancer uses 30 to 39.
+  kBalancerRequest = 30,
+  kBalancerAction = 31,
+  kSlotSizes = 32,
+  kSpareState = 33,  // The only method that a blank node serves.
+  kScore = 34,
+};
+
+struct RequestHead;
+
+// Thread-safe. Handlers and callbacks run on the transport's thread or inside Call, so they must
+// not block.
+class Bus final : private raft::Callee {
+ public:
+  // Passes the result to the caller. An error keeps its code and its message.
+  using Reply = std::function<void(Result<std::string>)>;
+  // A handler calls `reply` at most once, on any thread, at once or later, even after the bus is gone.
+  using Handler = std::function<void(std::string request, Reply reply)>;
+  struct Delivery {
+    bool maybe_handled =
+        false;  // If false, no handler has received the request, and none ever will.
+    std::optional<Leadership> leader;  // Set if a node has accepted a request meant for a leader.
+  };
+  using Outcome = std::function<void(Result<std::string>, const Delivery&)>;
+
+  // Create the bus before the transport starts, and destroy it after that has stopped. The pointers must
+  // outlive it.
+  Bus(raft::Calls* calls, const Self* self);
+
+  // Call these before the server starts. A handler of HandleOnLeader runs only on the shard's
+  // leader, which may have been deposed without knowing it. Other nodes reply with kNotLeader.
+  void Handle(Method method, Handler handler);
+  void HandleOnLeader(Method method, Handler handler);
+  // While this node is blank, calls `watch` with the shard to which each caller thinks this node belongs. Call before
+  // the server starts.
+  void WatchWhileBlank(std::function<void(ShardId)> watch) { watch_ = std::move(watch); }
+  // Sends a request to a node, which may be this one, and calls `done` exactly once. Requests of
+  // one method to one address arrive in order. The bus's own errors are:
+  // - kBusy: too much is queued for the address;
+  // - kConfig: the node refuses this one or belongs to another cluster, or this node is barred;
+  // - kNetwork: no reply came in time, or the connection failed. The request may have arrived.
+  void Call(const Address& to, Method method, std::string request, int64_t timeout_ms, Reply done);
+  // Works like Call, but tells `done` whether the request may have been handled, so that the caller can try another
+  // node. The request is not copied. Unless `shard` is kNoShard, a node of another shard refuses with kConfig.
+  void Try(const Address& to, ShardId shard, Method method,
+           std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done);
+
+  // Returns the generation id of a later recovery of this shard, if another node has named one since the last call.
+  // Otherwise returns 0.
+  uint64_t TakeSuccessor() { return successor_->exchange(0); }
+  // Returns the last node of another shard that called while this node's directory listed no other shard.
+  std::optional<Address> LastCaller() const KIWI_EXCLUDES(mu_);
+
+ private:
+  // Returns the reason for refusing the request, if there is one.
+  Status Admit(const RequestHead& head) const;
+  void OnCall(raft::CallMessage request, raft::Callee::Reply reply) override;
+
+  raft::Calls& calls_;
+  const Self& self_;
+  // The value for TakeSuccessor. Shared with running calls, which may end after the bus is destroyed.
+  const std::shared_ptr<std::atomic<uint64_t>> successor_ =
+      std::make_shared<std::atomic<uint64_t>>(0);
+  mutable Mutex mu_;
+  std::optional<Address> last_caller_ KIWI_GUARDED_BY(mu_);
+  // Constant once the transport runs.
+  std::map<Method, Handler> handlers_;
+  std::set<Method> for_leader_;
+  std::function<void(ShardId)> watch_;
+};
+
+// Takes the place of Bus on a node without cluster-enabled, and refuses all requests. It reports the callers, because a
+// node whose disk predates the shards learns only from their calls that it belongs to a shard.
+class RefusingBus final : private raft::Callee {
+ public:
+  // Receives the group of each caller from another shard, on the transport's thread.
+  using Watch = std::function<void(const Group&)>;
+
+  // Create it before the transport starts, and destroy it after that has stopped. `calls` must outlive it.
+  RefusingBus(raft::Calls* calls, Watch watch);
+
+ private:
+  void OnCall(raft::CallMessage request, raft::Callee::Reply reply) override;
+
+  const Watch watch_;
+};
+
+// Tracks the leader of each shard in memory, and sends requests there. Thread-safe.
+class Router {
+ public:
+  // A leader that has not been confirmed for this long may be replaced by one with a lower term, because a shard that
+  // was restored from a backup may have lower terms than before.
+  static constexpr int64_t kTermTrustedMs = 3000;
+
+  // The pointers must outlive the router, and the router must exist until the transport has stopped.
+  Router(const Self* self, Bus* bus, Clock* clock) : self_(*self), bus_(*bus), clock_(*clock) {}
+
+  // Records the leader of a term, unless that of a later term is known. Ignores node 0.
+  void NoteLeader(ShardId shard, uint64_t node, uint64_t term);
+  // Returns the shard's last known leader, or else any of its nodes. Returns nullopt for an unknown shard.
+  std::optional<NodeInfo> LeaderOf(ShardId shard) const;
+  // Returns the result of LeaderOf for the shard that owns the slot.
+  std::optional<NodeInfo> OwnerOf(uint16_t slot) const;
+
+  // Sends a request to the leader of `shard`, which may be this node's own, and calls `done` as Bus::Call does. Follows
+  // redirects from nodes that do not lead. Fails with kNotLeader if none leads, and with kNotFound for an unknown
+  // shard.
+  //
+  // Another node is tried only if the request has certainly not been handled. If it may have been, the call fails with
+  // kNetwork, and the next call starts with another node. Requests keep their order only while the node that is tried
+  // first is the leader.
+  void CallLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms,
+                  Bus::Reply done);
+
+ private:
+  struct Route {
+    Leadership leader;
+    int64_t noted_ms = 0;
+    std::optional<Address> silent;  // the last node that failed, if none has answered since
+  };
+  struct Search;
+
+  void Note(ShardId shard, const Leadership& leader);
+  // Returns the node with which a call begins. Its port is 0 if any node will do.
+  Address FirstChoice(const ShardInfo& shard) const;
+  // Sends the request to `choice`, or else to any node that has not been tried.
+  void TryNext(const std::shared_ptr<Search>& search, Address choice);
+  void OnOutcome(const std::shared_ptr<Search>& search, Result<std::string> result,
+                 const Bus::Delivery& delivery);
+  void SetSilent(ShardId shard, std::optional<Address> node);
+  int64_t NowMs() const { return clock_.MonotonicNs() / 1'000'000; }
+
+  const Self& self_;
+  Bus& bus_;
+  Clock& clock_;
+  mutable Mutex mu_;
+  std::map<ShardId, Route> routes_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::shards

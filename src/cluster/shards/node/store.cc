@@ -1,0 +1,88 @@
+#include "cluster/shards/node/store.h"
+
+#include <algorithm>
+
+#include "cluster/shards/log/shard_state.h"
+#include "commands/shared_state.h"
+#include "request/internal_write.h"
+
+namespace kiwi::shards {
+namespace {
+
+// Converts a write's result to the codes that Store::Propose documents, without the error's first word.
+Status StatusOfReply(const request::WriteResult& reply) {
+  if (reply.ok()) return {};
+  StatusCode code = reply.status().code();
+  if (code == StatusCode::kNoQuorum) code = StatusCode::kUnavailable;
+  if (code == StatusCode::kAborted) code = StatusCode::kBusy;
+  const std::string_view error = reply.status().message();
+  return {code, std::string(error.substr(error.find(' ') + 1))};
+}
+
+// Returns true if another shard may be waiting for the change to be synced.
+bool IsAwaited(const ShardState& before, const ShardState& after) {
+  const auto same_phases = [](const std::vector<Migration>& a, const std::vector<Migration>& b) {
+    return std::ranges::equal(a, b, {}, &Migration::phase, &Migration::phase);
+  };
+  return before.directory != after.directory || !same_phases(before.exports, after.exports) ||
+         !same_phases(before.imports, after.imports);
+}
+
+}  // namespace
+
+Store::Store(keyspace::Records* records, raft::Node* node)
+    : records_(*records),
+      node_(*node),
+      users_version_(commands::SharedVersion(*records)),
+      state_(std::make_shared<const ShardState>(commands::LoadShardState(*records))) {
+  records->AddListener(this);
+}
+
+std::shared_ptr<const ShardState> Store::state() const {
+  MutexLock lock(mu_);
+  return state_;
+}
+
+void Store::Propose(std::vector<std::string> args, Done done, uint64_t growth) {
+  auto on_reply = [done = std::move(done)](const request::WriteResult& reply) {
+    done(StatusOfReply(reply));
+  };
+  if (growth == 0) {
+    request::InternalWrite::Propose(node_, scheduler::Priority::kHigh, 0, args,
+                                    std::move(on_reply));
+  } else {
+    request::InternalWrite::ProposeBulk(node_, scheduler::Priority::kNormal, growth,
+                                        std::move(args), std::move(on_reply));
+  }
+  node_.WakeLog();
+}
+
+void Store::ProposeFor(const Actor& actor, const std::vector<std::string>& args, Done done) {
+  if (actor.user.empty()) return Propose(args, std::move(done));
+  request::InternalWrite::ProposeForUser(
+      node_, args, actor.user, actor.digest,
+      [done = std::move(done)](const request::WriteResult& reply) { done(StatusOfReply(reply)); });
+  node_.WakeLog();
+}
+
+Status Store::Execute(const std::vector<std::string>& args) {
+  return StatusOfReply(request::ExecuteInternalWrite(node_, 0, args));
+}
+
+void Store::OnRecordChanged(std::string_view name, const std::string* /*text*/) {
+  if (name == commands::kShardRecord || name == commands::kSharedVersionRecord) OnRecordsReplaced();
+}
+
+void Store::OnRecordsReplaced() {
+  auto loaded = std::make_shared<const ShardState>(commands::LoadShardState(records_));
+  const uint64_t users = commands::SharedVersion(records_);
+  if (users_version_.exchange(users) != users || IsAwaited(*state(), *loaded))
+    node_.log_writer().SyncNow();
+  {
+    MutexLock lock(mu_);
+    state_.swap(loaded);
+  }
+  for (const auto& on_change : subscribers_) on_change();
+}
+
+}  // namespace kiwi::shards

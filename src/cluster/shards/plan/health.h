@@ -1,0 +1,73 @@
+// Scores the health of nodes from 0 to 100. The score is the worst of these parts:
+//
+// - A fault gives 0, and so does silence.
+// - Sync time and lag are compared with the median of the node's peers, so that a busy cluster does not look ill.
+//   Twice the median still gives 100, and four times gives 50.
+// - The machine's load is compared in the same way, but never gives less than 60.
+// - Free memory and disk space give 100 down to a reserve, and 0 when nothing is left.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "cluster/shards/core/report.h"
+#include "cluster/shards/core/state.h"
+#include "cluster/shards/plan/snapshot.h"
+
+namespace kiwi::shards {
+
+inline constexpr int kIllBelow = 50;
+inline constexpr int kWellAbove = 80;
+inline constexpr int64_t kSilentMs = 5000;  // Older reports are ignored.
+
+struct Health {
+  int score = 100;
+  std::string reason = "healthy";
+
+  bool ill() const { return score < kIllBelow; }
+  bool well() const { return score > kWellAbove; }
+};
+
+struct NodeSurvey {
+  const NodeInfo* info = nullptr;
+  const Report* report = nullptr;  // may be stale; null if the node has never reported
+  int64_t report_age_ms = 0;
+  const FollowerVitals* seen = nullptr;  // The leader's view of this node; may be null.
+  Health health;
+
+  bool reports() const { return report != nullptr && report_age_ms < kSilentMs; }
+  bool heard() const { return reports() || (seen != nullptr && seen->heard); }
+};
+
+struct ShardSurvey {
+  const ShardInfo* info = nullptr;
+  std::vector<NodeSurvey> nodes;
+
+  const NodeSurvey* Find(uint64_t node) const;
+  // Returns the node that claims to lead in the highest term, or null.
+  const NodeSurvey* Leader() const;
+};
+
+// Matches the reports with the nodes of the directory, and scores each node. The result has the directory's
+// order, and points into `snapshot`.
+std::vector<ShardSurvey> Survey(const Snapshot& snapshot);
+
+// Scores a node by its fault, free memory and free disk space, which need no comparison with its peers.
+Health ScoreAlone(const Vitals& vitals);
+
+// Returns why a spare should not be used now, or an empty string.
+std::string ProblemOf(const SpareState& spare);
+
+// Returns how many more bytes of data fit on a node's machine without touching the reserves.
+uint64_t RoomOnMachine(const Vitals& vitals);
+// Returns how many more bytes of data fit on every reporting node of the shard, including under its maxmemory. If
+// IsCache is true, the shard's present data count as room, because they can be evicted.
+uint64_t RoomInShard(const ShardSurvey& shard);
+// Returns true if the shard evicts keys, and reaches maxmemory before one of its machines is full.
+bool IsCache(const ShardSurvey& shard);
+
+// Returns a size for people to read, such as "1.5 GB".
+std::string DescribeBytes(uint64_t bytes);
+
+}  // namespace kiwi::shards

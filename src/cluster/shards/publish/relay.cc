@@ -1,0 +1,248 @@
+#include "cluster/shards/publish/relay.h"
+
+#include <algorithm>
+#include <memory>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/coding.h"
+#include "base/fields.h"
+#include "base/log.h"
+#include "base/random.h"
+#include "clients/connection/push_queue.h"
+
+namespace kiwi::shards {
+
+// --- Outbox ---
+
+namespace {
+
+size_t MemoryOf(const Parcel& parcel) { return 2 * sizeof parcel + parcel.bytes.size(); }
+
+}  // namespace
+
+bool Outbox::Add(std::shared_ptr<const Parcel> parcel) {
+  if (bytes_ >= kBytesMax) return false;
+  bytes_ += MemoryOf(*parcel);
+  parcels_.push_back(std::move(parcel));
+  return true;
+}
+
+uint64_t Outbox::Expire(int64_t now_ms) {
+  uint64_t dropped = 0;
+  // A sent batch may have arrived, so drop it whole instead of rebatching its messages.
+  while (!empty() && now_ms - parcels_.front()->born_ms > kAgeMsMax)
+    dropped += batch_ != nullptr ? PopBatch() : PopParcel();
+  return dropped;
+}
+
+std::shared_ptr<const std::string> Outbox::Batch(PublishHead* head) {
+  if (batch_ != nullptr) return batch_;
+  ++head->number;
+  std::string bytes = Encode(*head);
+  while (batched_ < parcels_.size() && bytes.size() < kPublishBatchBytes)
+    bytes += parcels_[batched_++]->bytes;
+  return batch_ = std::make_shared<const std::string>(std::move(bytes));
+}
+
+uint64_t Outbox::PopBatch() {
+  batch_.reset();
+  uint64_t count = 0;
+  for (; batched_ > 0; --batched_) count += PopParcel();
+  return count;
+}
+
+uint64_t Outbox::PopParcel() {
+  const uint64_t count = parcels_.front()->count;
+  bytes_ -= MemoryOf(*parcels_.front());
+  parcels_.pop_front();
+  return count;
+}
+
+// --- PublishSender ---
+
+namespace {
+
+// After all nodes of a shard have failed, the sender waits this long before each further attempt.
+constexpr int64_t kPublishRetryMs = 100;
+
+}  // namespace
+
+PublishSender::PublishSender(const LocalShard& local, pubsub::Pubsub* pubsub)
+    : local_(local), pubsub_(*pubsub), head_{.node = local.self->id(), .run = EntropySeed()} {
+  NoteState();
+  local_.store->Subscribe([this] { NoteState(); });
+  pubsub_.SetRelay(
+      [this](std::string_view channel, std::string_view message) { Pass(channel, message); });
+}
+
+Status PublishSender::Start() {
+  return thread_.Start("kiwi-publish", kPublishRetryMs, [this] { Tick(); });
+}
+
+void PublishSender::NoteState() {
+  const std::shared_ptr<const ShardState> state = local_.self->state();
+  // A shard that the directory does not list misses changes of users, so it must not relay its clients' messages.
+  active_ = state->directory.Find(state->id) != nullptr && state->directory.shards.size() > 1;
+}
+
+void PublishSender::Pass(std::string_view channel, std::string_view message) {
+  if (!active_.load(std::memory_order_relaxed) || !local_.serves()) return;
+  {
+    MutexLock lock(mu_);
+    if (fresh_bytes_ >= Outbox::kBytesMax) return pubsub_.CountDropped(1);
+    const bool first = fresh_.empty();
+    if (first || fresh_.back().bytes.size() >= kPublishBatchBytes)
+      fresh_.push_back({.born_ms = local_.NowMs()});
+    Parcel& parcel = fresh_.back();
+    const size_t before = parcel.bytes.size();
+    PutLengthPrefixed(&parcel.bytes, channel);
+    PutLengthPrefixed(&parcel.bytes, message);
+    ++parcel.count;
+    fresh_bytes_ += parcel.bytes.size() - before;
+    if (!first) return;
+  }
+  thread_.Wake();
+}
+
+void PublishSender::Tick() {
+  std::vector<Parcel> fresh;
+  {
+    MutexLock lock(mu_);
+    fresh.swap(fresh_);
+    fresh_bytes_ = 0;
+  }
+  std::vector<std::shared_ptr<const Parcel>> parcels;
+  parcels.reserve(fresh.size());
+  for (Parcel& parcel : fresh) parcels.push_back(std::make_shared<const Parcel>(std::move(parcel)));
+
+  const std::shared_ptr<const ShardState> state = local_.self->state();
+  head_.shard = state->id;
+  std::erase_if(targets_, [&](const auto& target) {
+    return !target.second.sending && state->directory.Find(target.first) == nullptr;
+  });
+  for (const ShardInfo& shard : state->directory.shards) {
+    if (shard.id == state->id || shard.nodes.empty()) continue;
+    Target& target = targets_[shard.id];
+    for (const std::shared_ptr<const Parcel>& parcel : parcels) {
+      if (!target.outbox.Add(parcel)) CountDropped(parcel->count, shard.id);
+    }
+    Send(shard, target);
+  }
+}
+
+void PublishSender::Send(const ShardInfo& shard, Target& target) {
+  if (target.sending || target.outbox.empty() || shard.nodes.empty()) return;
+  const int64_t now_ms = local_.NowMs();
+  CountDropped(target.outbox.Expire(now_ms), shard.id);
+  if (target.outbox.empty() || now_ms < target.retry_ms) return;
+
+  // Each sender starts with a different node of the shard, to spread the work of forwarding batches to its members.
+  auto node = std::ranges::find(shard.nodes, target.node, &NodeInfo::id);
+  if (node == shard.nodes.end()) {
+    node = shard.nodes.begin() + static_cast<ptrdiff_t>((head_.node - 1) % shard.nodes.size());
+  } else if (target.failures > 0 && ++node == shard.nodes.end()) {
+    node = shard.nodes.begin();
+  }
+  target.node = node->id;
+  target.sending = true;
+  const std::shared_ptr<const std::string> batch = target.outbox.Batch(&head_);
+  local_.bus->Try(node->address, shard.id, Method::kPublish, batch, PublishTimeoutMs(batch->size()),
+                  [this, id = shard.id](const Result<std::string>& answer, const Bus::Delivery&) {
+                    thread_.Post([this, id, confirmed = answer.ok()] { OnAnswer(id, confirmed); });
+                  });
+}
+
+void PublishSender::OnAnswer(ShardId id, bool confirmed) {
+  Target& target = targets_.at(id);
+  target.sending = false;
+  if (confirmed) target.outbox.PopBatch();
+  target.failures = confirmed ? 0 : target.failures + 1;
+  const std::shared_ptr<const ShardState> state = local_.self->state();
+  const ShardInfo* const shard = state->directory.Find(id);
+  if (shard == nullptr) return;
+  if (target.failures >= shard->nodes.size()) target.retry_ms = local_.NowMs() + kPublishRetryMs;
+  Send(*shard, target);
+}
+
+void PublishSender::CountDropped(uint64_t count, ShardId shard) {
+  if (count == 0) return;
+  pubsub_.CountDropped(count);
+  static LogLimiter limiter(10'000);
+  if (limiter.Due())
+    KIWI_LOG(kWarn, "dropped published messages for a slow or unreachable shard shard={}", shard);
+}
+
+// --- PublishReceiver ---
+
+namespace {
+
+constexpr size_t kPublishersMax = 16384;
+// An unreachable member is skipped for this long, so that not every batch tries to connect.
+constexpr int64_t kSkipMemberMs = 50;
+
+}  // namespace
+
+PublishReceiver::PublishReceiver(const LocalShard& local, pubsub::Pubsub* pubsub)
+    : local_(local), pubsub_(*pubsub) {
+  local_.bus->Handle(Method::kPublish, [this](const std::string& request, const Bus::Reply& reply) {
+    // Refuse the batch unless the shard serves: its users may be out of date, and a deleted one may be subscribed.
+    reply(local_.serves() ? OnBatch(request) : local_.CheckServes());
+  });
+}
+
+Result<std::string> PublishReceiver::OnBatch(std::string_view request) {
+  const auto malformed = [] {
+    return Status(StatusCode::kSerialization, "a batch of published messages is malformed");
+  };
+  PublishHead head;
+  if (!Get(&request, &head)) return malformed();
+  std::vector<std::pair<std::string_view, std::string_view>> messages;
+  for (std::string_view in = request; !in.empty();) {
+    auto& [channel, text] = messages.emplace_back();
+    if (!GetLengthPrefixed(&in, &channel) || !GetLengthPrefixed(&in, &text)) return malformed();
+  }
+  // Forward a resent batch to the other members too, because its first receiver may not have reached all of them.
+  if (!head.passed_on) PassOn(head, request, messages.size());
+  if (IsNew(head)) {
+    for (const auto& [channel, text] : messages) pubsub_.DeliverRelayed(channel, text);
+    connection::PushQueue::Wake();
+  }
+  return std::string();
+}
+
+bool PublishReceiver::IsNew(const PublishHead& head) {
+  if (last_.size() >= kPublishersMax) last_.clear();
+  PublishHead& last = last_[{head.shard, head.node}];
+  if (head.run == last.run && head.number <= last.number) return false;
+  last = head;
+  return true;
+}
+
+void PublishReceiver::PassOn(PublishHead head, std::string_view messages, uint64_t count) {
+  const std::vector<Address> peers = local_.self->peers();
+  if (peers.empty()) return;
+  head.passed_on = true;
+  const auto batch = std::make_shared<std::string>(Encode(head));
+  *batch += messages;
+  const int64_t now_ms = local_.NowMs();
+  std::erase_if(skipped_until_ms_,
+                [now_ms](const auto& member) { return member.second <= now_ms; });
+  const ShardId shard = local_.self->state()->id;
+  for (const Address& peer : peers) {
+    if (skipped_until_ms_.contains(peer)) {
+      pubsub_.CountDropped(count);
+      continue;
+    }
+    local_.bus->Try(
+        peer, shard, Method::kPublish, batch, PublishTimeoutMs(batch->size()),
+        [this, peer, count](const Result<std::string>& answer, const Bus::Delivery& delivery) {
+          if (answer.ok() || delivery.maybe_handled) return;
+          pubsub_.CountDropped(count);
+          skipped_until_ms_[peer] = local_.NowMs() + kSkipMemberMs;
+        });
+  }
+}
+
+}  // namespace kiwi::shards

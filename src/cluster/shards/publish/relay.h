@@ -1,0 +1,146 @@
+// Relays published messages to the other shards (README.md).
+//
+// The request of Method::kPublish is a PublishHead, followed by the messages. Each is a channel and
+// a text, both length-prefixed.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <map>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <tuple>
+#include <utility>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "clients/pubsub/pubsub.h"
+#include "cluster/shards/core/slots.h"
+#include "cluster/shards/core/state.h"
+#include "cluster/shards/node/bus.h"
+#include "cluster/shards/node/local_shard.h"
+
+namespace kiwi::shards {
+
+struct PublishHead {
+  // `shard`, `node` and `run` identify the publishing process. `run` is random for each start.
+  ShardId shard = kNoShard;
+  uint64_t node = 0;
+  uint64_t run = 0;
+  // Increases with each batch of the process. A resent batch keeps its number.
+  uint64_t number = 0;
+  bool passed_on = false;  // Forwarded within the receiver's shard, so it is not forwarded again.
+
+  static auto Fields(auto& h) { return std::tie(h.shard, h.node, h.run, h.number, h.passed_on); }
+};
+
+// A batch takes no further message once it has this size, because delivering it blocks the transport's thread.
+inline constexpr size_t kPublishBatchBytes = 64 << 10;
+
+// Returns how long a node may take to confirm a batch of this size.
+constexpr int64_t PublishTimeoutMs(size_t bytes) {
+  return 1000 + static_cast<int64_t>(bytes / 10'000);
+}
+
+// Messages that were published at about the same time. Shared by all outboxes.
+struct Parcel {
+  std::string bytes;  // encoded as in a batch
+  uint64_t count = 0;
+  int64_t born_ms = 0;
+};
+
+// The published messages that one shard has not confirmed yet. Not thread-safe.
+class Outbox {
+ public:
+  // An outbox takes nothing more once it holds this much.
+  static constexpr size_t kBytesMax = size_t{16} << 20;
+  // Older messages are dropped, so that a shard that returns gets no stale ones.
+  static constexpr int64_t kAgeMsMax = 10'000;
+
+  // Returns false if the outbox is full.
+  bool Add(std::shared_ptr<const Parcel> parcel);
+  // Drops the messages that are too old, and returns their number. No batch may be in flight.
+  uint64_t Expire(int64_t now_ms);
+  bool empty() const { return parcels_.empty(); }
+
+  // Returns the unconfirmed batch. If there is none, builds one from the oldest messages, and
+  // increments `head->number` for it. The outbox must not be empty.
+  std::shared_ptr<const std::string> Batch(PublishHead* head);
+  // Drops the current batch and its messages, and returns the number of messages.
+  uint64_t PopBatch();
+
+ private:
+  uint64_t PopParcel();
+
+  std::deque<std::shared_ptr<const Parcel>> parcels_;
+  size_t bytes_ = 0;
+  std::shared_ptr<const std::string> batch_;
+  size_t batched_ = 0;  // leading parcels that are in batch_
+};
+
+// Sends the messages that are published on this node to one node of each other shard. Thread-safe.
+class PublishSender {
+ public:
+  // Create the sender before the node starts. `pubsub` must outlive it.
+  PublishSender(const LocalShard& local, pubsub::Pubsub* pubsub);
+
+  Status Start();
+  void Stop() { thread_.Stop(); }
+
+ private:
+  struct Target {
+    Outbox outbox;
+    uint64_t node = 0;  // Batches go to this node for as long as it confirms them.
+    bool sending = false;
+    size_t failures = 0;   // consecutive
+    int64_t retry_ms = 0;  // earliest time of the next attempt
+  };
+
+  void Pass(std::string_view channel, std::string_view message);
+  void NoteState();
+
+  // These methods run on the sender's thread.
+  void Tick();
+  void Send(const ShardInfo& shard, Target& target);
+  void OnAnswer(ShardId id, bool confirmed);
+  void CountDropped(uint64_t count, ShardId shard);
+
+  const LocalShard local_;
+  pubsub::Pubsub& pubsub_;
+  std::atomic<bool> active_{false};  // True if there are other shards.
+
+  Mutex mu_;
+  std::vector<Parcel> fresh_ KIWI_GUARDED_BY(mu_);
+  size_t fresh_bytes_ KIWI_GUARDED_BY(mu_) = 0;
+
+  // Sender's thread only.
+  PublishHead head_;
+  std::map<ShardId, Target> targets_;
+
+  ServiceThread thread_;
+};
+
+// Delivers the messages of other shards to this node's clients, and passes them on to the other
+// members. Transport's thread only.
+class PublishReceiver {
+ public:
+  // Create the receiver before the transport starts. `pubsub` must outlive it.
+  PublishReceiver(const LocalShard& local, pubsub::Pubsub* pubsub);
+
+ private:
+  Result<std::string> OnBatch(std::string_view request);
+  // Records the batch's number. Returns false if this batch or a later one of the same sender has already arrived.
+  bool IsNew(const PublishHead& head);
+  void PassOn(PublishHead head, std::string_view messages, uint64_t count);
+
+  const LocalShard local_;
+  pubsub::Pubsub& pubsub_;
+  std::map<std::pair<ShardId, uint64_t>, PublishHead> last_;  // by shard and node
+  std::map<Address, int64_t> skipped_until_ms_;               // unreachable members
+};
+
+}  // namespace kiwi::shards

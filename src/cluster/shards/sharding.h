@@ -1,0 +1,103 @@
+// Creates, connects, starts and stops the services of a shard (README.md). A node has them if
+// cluster-enabled and raft.port are set, so that it can become part of a shard while it runs. Most of their threads
+// start only when the cluster has a directory.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "base/status.h"
+#include "cluster/membership/services.h"
+#include "cluster/shards/balancer/agent.h"
+#include "cluster/shards/balancer/balancer.h"
+#include "cluster/shards/directory/check_in_service.h"
+#include "cluster/shards/directory/directory_service.h"
+#include "cluster/shards/migration/migrator.h"
+#include "cluster/shards/migration/steps.h"
+#include "cluster/shards/node/local_shard.h"
+#include "cluster/shards/plan/snapshot.h"
+#include "cluster/shards/publish/relay.h"
+#include "cluster/shards/shared/distributor.h"
+#include "commands/core/server_view.h"
+#include "config/config.h"
+
+namespace kiwi::shards {
+
+struct ShardOptions {
+  std::string host;
+  Policy policy;
+};
+
+config::Rows ShardRows(ShardOptions& o);
+
+struct ShardFigures {
+  KnownShards known;
+  MigrationStats migrations;
+  std::vector<ActionCount> actions;
+  uint64_t shared_version = 0;
+  int64_t first_shard_silence_ms = 0;
+  int score = 0;
+};
+
+class Sharding {
+ public:
+  // Registers this object in `server`, which must outlive it.
+  Sharding(const membership::LocalNode& node, commands::ServerView* server);
+
+  // Call this after the cluster has started.
+  Status Start();
+  // Ends the threads, and makes all waiting calls return. Call this before the cluster stops.
+  void Stop();
+
+  // Any thread may call the following methods, which never wait.
+  bool sharded() const { return store_.state()->sharded(); }
+  ShardId id() const { return store_.state()->id; }
+  ShardFigures ReadFigures();
+  std::vector<NodeHealth> RecentHealth() { return health_cache_.Read(); }
+
+  DirectoryService& directory() { return directory_; }
+  Migrator& migrator() { return migrator_; }
+  Balancer& balancer() { return balancer_; }
+
+ private:
+  // Starts the services that are not running yet.
+  Status StartServices();
+  LocalShard local();
+  // Implements request::Redirect::OwnerLookup.
+  std::string OwnerAddress(uint16_t slot, bool tls) const;
+
+  const membership::LocalNode node_;
+  membership::IdentityService& identity_;
+  std::atomic<bool> serving_{false};
+  Store store_;
+  const RaftSelf self_;
+  Bus bus_;
+  Router router_;
+  Waiter waiter_;
+  DirectoryService directory_;
+  PublishSender publish_sender_;
+  PublishReceiver publish_receiver_;
+  Migrator migrator_;
+  StepServer step_server_;
+  Distributor distributor_;
+  ChangeForwarder change_forwarder_;
+  HealthCache health_cache_;
+  BalancerAgent agent_;
+  Balancer balancer_;
+  CheckInService check_in_;  // Comes last, because its threads use all other fields.
+};
+
+// Adds the statistics of the sharded cluster. `sharding` may be null. Any thread; never waits.
+void AddShardStats(Sharding* sharding, metrics::Report& out);
+
+}  // namespace kiwi::shards
+
+namespace kiwi::commands {
+
+// DEBUG SLOTMIGRATION PAUSE <COPYING|FROZEN> | RESUME
+void PauseSlotMigrations(Context& ctx);
+
+}  // namespace kiwi::commands

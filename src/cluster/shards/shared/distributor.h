@@ -1,0 +1,79 @@
+// Keeps users, functions and settings equal on all shards (README.md).
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "cluster/shards/node/local_shard.h"
+#include "commands/core/server_view.h"
+#include "keyspace/slot_states.h"
+
+namespace kiwi::shards {
+
+// Sends the changes that this node's clients make to users, functions or settings to shard 1, and waits until all
+// shards have them. Thread-safe; runs on its callers' threads.
+class ChangeForwarder final : public commands::SharedView {
+ public:
+  explicit ChangeForwarder(const LocalShard& local) : local_(local) {}
+
+  bool active() const override { return local_.keyspace->slots().sharded(); }
+  commands::SharedOutcome Change(const commands::SharedChange& change) override;
+
+ private:
+  Status AwaitFirstShard();
+  // Waits until all shards have the version. Returns the names of those that still lack it, or an empty string.
+  std::string AwaitShards(uint64_t version);
+  bool AwaitOwnNode(uint64_t version);
+  Result<std::vector<ShardId>> AskLacking(uint64_t version);
+
+  const LocalShard local_;
+};
+
+// On the first shard's leader, logs the changes of the shared state, and sends copies to all other
+// shards. On their leaders, logs those copies. Thread-safe.
+class Distributor {
+ public:
+  // Create before the node starts.
+  explicit Distributor(const LocalShard& local);
+
+  Status Start();
+  void Stop() { thread_.Stop(); }
+
+ private:
+  struct Peer {
+    std::optional<uint64_t> version;  // The shard's version; nullopt if the last call failed.
+    uint64_t confirmed = 0;           // The version in the last successful call.
+    int64_t next_call_ns = 0;         // A shard that lacks a version may be called earlier.
+    bool calling = false;
+    bool failing = false;  // A warning was logged.
+  };
+
+  // The users, functions and settings of shard 1, encoded as the request that is sent to the other shards.
+  struct Snapshot {
+    uint64_t version = 0;
+    std::string request;
+  };
+
+  void OnChange(const std::string& request, const Bus::Reply& reply);
+  void OnCopy(const std::string& request, const Bus::Reply& reply);
+  std::vector<ShardId> Lacking(uint64_t version) const;
+
+  void Tick();
+  bool RenewSnapshot();
+  void Visit(ShardId shard);
+  void OnAnswer(ShardId shard, bool sent, const Result<uint64_t>& version);
+
+  const LocalShard local_;
+  Snapshot snapshot_;  // Distributor's thread only.
+  mutable Mutex mu_;
+  std::map<ShardId, Peer> peers_ KIWI_GUARDED_BY(mu_);
+  size_t state_bytes_ KIWI_GUARDED_BY(mu_) = 0;
+  ServiceThread thread_;
+};
+
+}  // namespace kiwi::shards

@@ -1,0 +1,360 @@
+// The ACL command. commands/acl/rules.h parses the rules, and commands/acl/permissions.h evaluates them. Users change through
+// the Raft log (commands/acl/users.h), whereas ACL LOG is local to each node.
+#include <openssl/rand.h>
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <map>
+#include <string>
+
+#include "base/check.h"
+#include "commands/acl/audit_log.h"
+#include "commands/acl/file.h"
+#include "commands/acl/users.h"
+#include "commands/core/args.h"
+#include "commands/core/budget.h"
+#include "commands/core/introspection.h"
+#include "commands/core/redact.h"
+#include "commands/core/server_view.h"
+#include "commands/core/session_view.h"
+#include "commands/core/spec.h"
+
+namespace kiwi::commands {
+namespace {
+
+// --- users ---
+
+void WhoAmI(Context& ctx) { ctx.reply.Bulk(ctx.session->user().name); }
+
+void Users(Context& ctx) {
+  const std::vector<acl::AclUserRef> users = ctx.server->users->All();
+  ctx.reply.Array(users.size());
+  for (const acl::AclUserRef& user : users) ctx.reply.Bulk(user->name);
+}
+
+void AclList(Context& ctx) {
+  const std::vector<acl::AclUserRef> users = ctx.server->users->All();
+  ctx.reply.Array(users.size());
+  for (const acl::AclUserRef& user : users) {
+    ctx.reply.Bulk("user " + user->name + " " + user->Describe());
+  }
+}
+
+void ReplySelector(Context& ctx, const acl::AclUser& user, size_t index) {
+  const acl::AclSelectorRules& selector = user.rules.selectors[index];
+  const auto reply_rules = [&](std::string_view name, const std::vector<std::string>& rules) {
+    ctx.reply.Bulk(name);
+    ctx.reply.Bulk(fmt::to_string(fmt::join(rules, " ")));
+  };
+  reply_rules("commands", acl::CommandRules(selector));
+  reply_rules("keys", acl::KeyPatternRules(selector));
+  reply_rules("channels", acl::ChannelPatternRules(selector));
+  const bool none = selector.databases && selector.databases->empty();
+  reply_rules("databases", {none ? "" : acl::DatabaseRule(selector)});
+}
+
+void GetUser(Context& ctx) {
+  const acl::AclUserRef user = ctx.server->users->Find(ctx.args[2]);
+  if (user == nullptr) return ctx.reply.Null();
+  const acl::AclUserRules& rules = user->rules;
+  std::vector<std::string_view> flags = {rules.on ? "on" : "off"};
+  if (rules.nopass) flags.emplace_back("nopass");
+  flags.emplace_back(rules.skips_sanitize ? "skip-sanitize-payload" : "sanitize-payload");
+  ctx.reply.Map(7);
+  ctx.reply.Bulk("flags");
+  ctx.reply.Set(flags.size());
+  for (const std::string_view flag : flags) ctx.reply.Bulk(flag);
+  ctx.reply.Bulk("passwords");
+  ctx.reply.Array(rules.passwords.size());
+  for (const std::string& hash : rules.passwords) ctx.reply.Bulk(hash);
+  ReplySelector(ctx, *user, 0);
+  ctx.reply.Bulk("selectors");
+  ctx.reply.Array(rules.selectors.size() - 1);
+  for (size_t i = 1; i < rules.selectors.size(); ++i) {
+    ctx.reply.Map(4);
+    ReplySelector(ctx, *user, i);
+  }
+}
+
+// Executes `write` and passes its reply on. Closes the connection after the reply if its own user was
+// deleted. Returns true if the write has succeeded.
+bool ChangeUsers(Context& ctx, const std::vector<std::string>& write) {
+  acl::AclUsers& users = *ctx.server->users;
+  const acl::AclUsers::Spared spared(&users, ctx.session->id());
+  const std::vector<std::string_view> args(write.begin(), write.end());
+  const std::string reply = ctx.server->keyspace->Write(0, args);
+  if (reply.empty()) {
+    ctx.reply.Error("ERR users cannot be changed inside a transaction");
+    return false;
+  }
+  ctx.reply.buffer() += reply;
+  if (!users.Exists(ctx.session->user())) ctx.session->CloseAfterReply();
+  return !reply.starts_with('-');
+}
+
+// Returns true if applying the rules would take too long: every node compares each new rule with all existing ones.
+bool AreTooManyRules(const std::vector<std::string>& rules, const acl::AclUserRules& user) {
+  constexpr uint64_t kComparedBytesMax = 10'000'000'000;
+  uint64_t words = 0;
+  uint64_t bytes = acl::EncodeUser(user).size();
+  for (const std::string& rule : rules) {
+    const auto is_blank = [](char c) { return acl::HasBlanks({&c, 1}); };
+    words += 1 + static_cast<uint64_t>(rule.starts_with('(') ? std::ranges::count_if(rule, is_blank)
+                                                             : 0);
+    bytes += rule.size();
+  }
+  return words * (bytes + words * kElementGrowth) > kComparedBytesMax;
+}
+
+// Validates the rules locally first, so that the log gets no invalid rule and no plain password.
+void SetUser(Context& ctx) {
+  const std::string_view name = ctx.args[2];
+  if (acl::HasBlanks(name)) {
+    return ctx.reply.Error("ERR Usernames can't contain spaces or null characters");
+  }
+  const Args given = ctx.args.subspan(3);
+  const std::vector<std::string_view> words(given.begin(), given.end());
+  std::vector<std::string> rules;
+  if (const std::string_view* open = acl::JoinSelectors(words, &rules); open != nullptr) {
+    return ctx.reply.Error("ERR Unmatched parenthesis in acl selector starting at '" +
+                           std::string(UpToNul(*open)) + "'.");
+  }
+  acl::AclUsers& users = *ctx.server->users;
+  const acl::AclRuleContext context = users.rule_context();
+  const acl::AclUserRef present = users.Find(name);
+  acl::AclUserRules user = present != nullptr ? present->rules : acl::NewUser(context);
+  if (AreTooManyRules(rules, user)) {
+    return ctx.reply.Error("ERR Too many rules for one ACL SETUSER; add them in several calls");
+  }
+  for (const std::string& rule : rules) {
+    const acl::AclError error = acl::ApplyAclRule(rule, context, &user);
+    if (error == acl::AclError::kNone) continue;
+    return ctx.reply.Error("ERR Error in ACL SETUSER modifier '" + std::string(UpToNul(rule)) +
+                           "': " + std::string(acl::AclErrorText(error)));
+  }
+  const bool changed = ChangeUsers(ctx, acl::MakeSetUserCommand(name, context, rules));
+  if (changed && name == acl::kDefaultUser && user.on && user.nopass) users.ReleaseDefault();
+}
+
+void DelUser(Context& ctx) {
+  std::vector<std::string> write = {std::string(acl::kDeleteUsersCommand)};
+  for (const std::string_view name : ctx.args.subspan(2)) {
+    if (name == acl::kDefaultUser) {
+      return ctx.reply.Error("ERR The 'default' user cannot be removed");
+    }
+    write.emplace_back(name);
+  }
+  ChangeUsers(ctx, write);
+}
+
+void ReplyFileStatus(Context& ctx, const Status& status) {
+  status.ok() ? ctx.reply.Ok() : ctx.reply.Error("ERR " + std::string(status.message()));
+}
+
+void AuditLoad(Context& ctx, const std::vector<acl::AclUserRef>& before) {
+  if (ctx.server->audit == nullptr) return;
+  std::map<std::string, uint64_t> digests;  // 0 for a user who has not changed.
+  for (const acl::AclUserRef& user : before) digests[user->name] = user->digest;
+  for (const acl::AclUserRef& user : ctx.server->users->All()) digests[user->name] ^= user->digest;
+  std::vector<std::string> changed;
+  for (const auto& [name, digest] : digests) {
+    if (digest != 0) changed.push_back(name);
+  }
+  const std::string address = ctx.session->Describe().address;
+  ctx.server->audit->AddUsersLoaded(
+      {.id = ctx.session->id(), .address = address, .user = ctx.session->user().name}, changed);
+}
+
+void Load(Context& ctx) {
+  const Result<acl::AclUserTable> loaded = ctx.server->configured_users->ReadFile();
+  if (!loaded.ok()) return ReplyFileStatus(ctx, loaded.status());
+  acl::AclUsers& users = *ctx.server->users;
+  const std::vector<acl::AclUserRef> before = users.All();
+  if (!ChangeUsers(ctx, acl::MakeUsersCommand(acl::kReplaceUsersCommand, *loaded))) return;
+  if (loaded->contains(acl::kDefaultUser)) users.ReleaseDefault();
+  ctx.server->configured_users->NoteFilesInForce();
+  AuditLoad(ctx, before);
+}
+
+void AclSave(Context& ctx) { ReplyFileStatus(ctx, ctx.server->configured_users->SaveFile()); }
+
+// --- permissions ---
+
+void ReplyCommandNames(Context& ctx, const std::vector<std::string_view>& names) {
+  ctx.reply.Array(names.size());
+  for (const std::string_view name : names) ctx.reply.Bulk(name);
+}
+
+void Cat(Context& ctx) {
+  if (ctx.args.size() > 3) {
+    return ReplySubcommandError(ctx, "ACL");
+  }
+  if (ctx.args.size() == 2) return ReplyCommandNames(ctx, CategoryNames(~uint32_t{0}));
+  const std::optional<Category> category = CategoryByName(ctx.args[2]);
+  if (!category) {
+    return ctx.reply.Error("ERR Unknown category '" + std::string(UpToNul(ctx.args[2])) + "'");
+  }
+  std::vector<std::string_view> names;
+  for (const Command& command : CommandTable::Get().commands()) {
+    if (!IsPublic(command)) continue;
+    if (AclCategories(*command.spec) & *category) names.push_back(command.full_name);
+    for (const Command& subcommand : command.subcommands) {
+      if (AclCategories(*subcommand.spec) & *category) names.push_back(subcommand.full_name);
+    }
+  }
+  ReplyCommandNames(ctx, names);
+}
+
+void DryRun(Context& ctx) {
+  const acl::AclUserRef user = ctx.server->users->Find(ctx.args[2]);
+  if (user == nullptr) {
+    return ctx.reply.Error("ERR User '" + std::string(UpToNul(ctx.args[2])) + "' not found");
+  }
+  const Args args = ctx.args.subspan(3);
+  const Command* const command = CommandTable::Get().Find(args);
+  if (command == nullptr || command->Is(kInternal)) {
+    return ctx.reply.Error("ERR Command '" + std::string(UpToNul(args[0])) + "' not found");
+  }
+  if (!CommandTable::ArityOk(*command, args.size())) {
+    return ctx.reply.Error(CommandTable::ArityError(*command));
+  }
+  const acl::Denied denied = user->permissions.Check(*command, args, ctx.db.index());
+  const std::string begin = "User " + user->name + " has no permissions to ";
+  switch (denied.kind) {
+    case acl::DeniedKind::kKey:
+      return ctx.reply.Bulk(begin + "access the '" + denied.object + "' key");
+    case acl::DeniedKind::kChannel:
+      return ctx.reply.Bulk(begin + "access the '" + denied.object + "' channel");
+    case acl::DeniedKind::kDatabase:
+      return ctx.reply.Bulk(
+          begin + "access database " +
+          (denied.object == command->full_name ? std::string(args[0]) : denied.object));
+    case acl::DeniedKind::kCommand:
+      return ctx.reply.Bulk(begin + "run the '" + denied.object + "' command");
+    default:
+      return ctx.reply.Ok();
+  }
+}
+
+void GenPass(Context& ctx) {
+  constexpr int64_t kBitsMax = 4096;
+  int64_t bits = 256;
+  if (ctx.args.size() > 3) return ReplySubcommandError(ctx, "ACL");
+  if (ctx.args.size() == 3 && !IntArg(ctx, ctx.args[2], &bits)) return;
+  if (bits <= 0 || bits > kBitsMax) {
+    return ctx.reply.Error(
+        "ERR ACL GENPASS argument must be the number of bits for the output password, a positive "
+        "number up to 4096");
+  }
+  const auto digits = static_cast<size_t>((bits + 3) / 4);
+  std::string password(digits, '\0');
+  KIWI_CHECK(
+      RAND_bytes(reinterpret_cast<unsigned char*>(password.data()), static_cast<int>(digits)) == 1,
+      "OpenSSL gives no random bytes");
+  for (char& c : password) c = "0123456789abcdef"[c & 15];
+  ctx.reply.Bulk(password);
+}
+
+// --- ACL LOG ---
+
+std::string_view ContextName(acl::AclContext context) {
+  switch (context) {
+    case acl::AclContext::kTopLevel:
+      return "toplevel";
+    case acl::AclContext::kMulti:
+      return "multi";
+    case acl::AclContext::kScript:
+      return "lua";
+  }
+  return "unknown";
+}
+
+void AclShowLog(Context& ctx) {
+  acl::AclLog& log = ctx.server->users->log();
+  int64_t count = 10;
+  if (ctx.args.size() > 3) return ReplySubcommandError(ctx, "ACL");
+  if (ctx.args.size() == 3 && EqualsIgnoreCase(ctx.args[2], "reset")) {
+    log.Reset();
+    return ctx.reply.Ok();
+  }
+  if (ctx.args.size() == 3 && !IntArg(ctx, ctx.args[2], &count)) return;
+  const int64_t now_ms = ctx.server->clock->WallMs();
+  const auto entries = log.Newest(static_cast<size_t>(std::max<int64_t>(count, 0)));
+  ctx.reply.Array(entries.size());
+  for (const acl::AclLogEntry& entry : entries) {
+    ctx.reply.Map(10);
+    ctx.reply.Bulk("count");
+    ctx.reply.Integer(static_cast<int64_t>(entry.count));
+    ctx.reply.Bulk("reason");
+    ctx.reply.Bulk(acl::DeniedReason(entry.denied.kind));
+    ctx.reply.Bulk("context");
+    ctx.reply.Bulk(ContextName(entry.context));
+    ctx.reply.Bulk("object");
+    ctx.reply.Bulk(entry.denied.object);
+    ctx.reply.Bulk("username");
+    ctx.reply.Bulk(entry.user);
+    ctx.reply.Bulk("age-seconds");
+    ctx.reply.Double(static_cast<double>(now_ms - entry.unix_ms) / 1000);
+    ctx.reply.Bulk("client-info");
+    ctx.reply.Bulk(entry.client_info);
+    ctx.reply.Bulk("entry-id");
+    ctx.reply.Integer(static_cast<int64_t>(entry.id));
+    ctx.reply.Bulk("timestamp-created");
+    ctx.reply.Integer(entry.created_unix_ms);
+    ctx.reply.Bulk("timestamp-last-updated");
+    ctx.reply.Integer(entry.unix_ms);
+  }
+}
+
+constexpr uint32_t kOpen = kNoScript | kLoading | kStale;
+constexpr uint32_t kAdminOnly = kOpen | kAdmin;
+
+constexpr std::string_view kPerUser = "O(N). Where N is the number of configured users.";
+
+constexpr CommandSpec kAclSubcommands[] = {
+    Spec("cat", Cat, -2, kOpen, kNoKeys,
+         {"[category]", "6.0.0", "O(1) since the categories and commands are a fixed set.",
+          "Answers the categories of commands, or the commands of one."}),
+    Spec("deluser", DelUser, -3, kAdminOnly, kNoKeys,
+         {"username...", "6.0.0", "O(1) amortized time considering the typical user.",
+          "Deletes users and closes their connections."},
+         {.redact = redact::AclUser, .audited = {2, -1, 1}}),
+    Spec("dryrun", DryRun, -4, kAdminOnly | kReadsKeyspace, kNoKeys,
+         {"username command [arg...]", "7.0.0", "O(1).",
+          "Answers whether a user may run a command, without running it."}),
+    Spec("genpass", GenPass, -2, kOpen, kNoKeys,
+         {"[bits]", "6.0.0", "O(1)", "Answers a random password."}),
+    Spec("getuser", GetUser, 3, kAdminOnly | kReadsKeyspace, kNoKeys,
+         {"username", "6.0.0",
+          "O(N). Where N is the number of password, command and pattern rules that the user has.",
+          "Answers what a user may do."},
+         {.redact = redact::AclUser, .audited = {2, 2, 1}}),
+    Help("6.0.0"),
+    Spec("list", AclList, 2, kAdminOnly | kReadsKeyspace, kNoKeys,
+         {"", "6.0.0", kPerUser, "Answers all users with their rules."}),
+    Spec("load", Load, 2, kAdminOnly, kNoKeys,
+         {"", "6.0.0", kPerUser, "Replaces all users by those of the ACL file."}),
+    Spec("log", AclShowLog, -2, kAdminOnly, kNoKeys,
+         {"[count | RESET]", "6.0.0", "O(N) with N being the number of entries shown.",
+          "Answers what this node has refused lately."}),
+    Spec("save", AclSave, 2, kAdminOnly | kReadsKeyspace, kNoKeys,
+         {"", "6.0.0", kPerUser, "Writes all users to the ACL file."}, {.tips = kTipsForAllNodes}),
+    Spec("setuser", SetUser, -3, kAdminOnly | kReadsKeyspace, kNoKeys,
+         {"username [rule...]", "6.0.0", "O(N). Where N is the number of rules provided.",
+          "Creates or changes a user."},
+         {.redact = redact::AclUser, .audited = {2, 2, 1}}),
+    Spec("users", Users, 2, kAdminOnly | kReadsKeyspace, kNoKeys,
+         {"", "6.0.0", kPerUser, "Answers the names of the users."}),
+    Spec("whoami", WhoAmI, 2, kOpen, kNoKeys,
+         {"", "6.0.0", "O(1)", "Answers the user of the connection."}),
+};
+
+constexpr CommandSpec kAclCommands[] = {
+    Container("acl", kAclSubcommands, "6.0.0", "Shows and changes users and what they may do."),
+};
+
+}  // namespace
+
+Family AclCommands() { return {Group::kServer, kAclCommands}; }
+
+}  // namespace kiwi::commands

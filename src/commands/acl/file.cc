@@ -1,0 +1,356 @@
+#include "commands/acl/file.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <fstream>
+#include <iterator>
+#include <set>
+#include <utility>
+
+#include "base/log.h"
+#include "base/split_args.h"
+#include "base/text.h"
+#include "config/config.h"
+#include "storage/fs/filesystem.h"
+
+namespace kiwi::acl {
+namespace {
+
+std::string_view Trimmed(std::string_view text) {
+  while (!text.empty() && IsSpace(text.front())) text.remove_prefix(1);
+  while (!text.empty() && IsSpace(text.back())) text.remove_suffix(1);
+  return text;
+}
+
+// Splits at every space. Two in a row yield an empty word, which is a rule without effect.
+std::vector<std::string_view> SplitAtBlanks(std::string_view line) {
+  std::vector<std::string_view> words;
+  for (;;) {
+    const size_t blank = line.find(' ');
+    words.push_back(line.substr(0, blank));
+    if (blank == std::string_view::npos) return words;
+    line.remove_prefix(blank + 1);
+  }
+}
+
+// Undoes QuoteRule. No plain rule begins with a quote, so a rule that does must have been quoted.
+std::string Unquoted(std::string_view rule) {
+  std::vector<std::string> words;
+  const bool quoted = rule.starts_with('"') && SplitArgs(rule, &words) && words.size() == 1;
+  return quoted ? words.front() : std::string(rule);
+}
+
+// Applies the rules of one aclfile line to `user`, and returns the errors. Reports every unknown command or category.
+// It reports only the first other error, and omits its rule, which may hold a password.
+std::string ApplyLine(const std::vector<std::string_view>& words, const std::string& where,
+                      const AclRuleContext& context, AclUserRules* user) {
+  std::vector<std::string> rules;
+  if (JoinSelectors(words, &rules) != nullptr) {
+    return where + ": Unmatched parenthesis in selector definition.";
+  }
+  std::string errors;
+  bool reported = false;
+  for (const std::string& word : rules) {
+    const std::string rule = Unquoted(Trimmed(word));
+    const AclError error = ApplyAclRule(rule, context, user);
+    if (error == AclError::kUnknownName) {
+      errors += fmt::format("{}: Error in applying operation '{}': {}. ", where, rule,
+                            AclErrorText(error));
+    } else if (error != AclError::kNone && !std::exchange(reported, true)) {
+      errors += fmt::format("{}: {}. ", where, AclErrorText(error));
+    }
+  }
+  return errors;
+}
+
+constexpr std::string_view kNoAclFile =
+    "This instance is not configured to use an ACL file. You may want to specify users via the "
+    "ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a configuration file "
+    "set) in order to store users in the configuration.";
+
+void ToAllChannels(const config::Value& value, bool* all) { *all = value.text == "allchannels"; }
+
+// Returns the rules that requirepass adds to the default user.
+std::vector<std::string> PasswordRules(const std::string& password) {
+  return {"resetpass", password.empty() ? "nopass" : ">" + password};
+}
+
+AclUserRules DefaultUserOf(const UserOptions& options) {
+  AclUserRules user = OpenUser();
+  for (const std::string& rule : PasswordRules(options.password))
+    (void)ApplyAclRule(rule, options.context, &user);  // These rules are always valid.
+  return user;
+}
+
+// Reads and parses the aclfile. On failure, returns kInvalidArgument with Redis's message.
+Result<AclUserTable> ReadAclFile(const UserOptions& options) {
+  std::ifstream file(options.file, std::ios::binary);
+  if (!file) {
+    return Status(StatusCode::kInvalidArgument, "Error loading ACLs, opening file '" +
+                                                    options.file + "': " + std::strerror(errno));
+  }
+  const std::string text((std::istreambuf_iterator<char>(file)), std::istreambuf_iterator<char>());
+  AclUserTable users;
+  std::string errors = ParseAclFile(text, options.file, options.context, &users);
+  if (!errors.empty()) return Status(StatusCode::kInvalidArgument, std::move(errors));
+  return users;
+}
+
+}  // namespace
+
+std::string ParseAclFile(std::string_view text, const std::string& path,
+                         const AclRuleContext& context, AclUserTable* users) {
+  std::string errors;
+  for (int number = 1; !text.empty(); ++number) {
+    const size_t end = text.find('\n');
+    const std::string_view line = Trimmed(text.substr(0, end));
+    text.remove_prefix(end == std::string_view::npos ? text.size() : end + 1);
+    if (line.empty()) continue;
+    const std::string where = fmt::format("{}:{}", path, number);
+    std::vector<std::string_view> words = SplitAtBlanks(line);
+    if (words[0] != "user" || words.size() < 2) {
+      errors += where + " should start with user keyword followed by the username. ";
+      continue;
+    }
+    const std::string name(words[1]);
+    if (HasBlanks(name)) {
+      errors += fmt::format("'{}: username '{}' contains invalid characters. ", where, name);
+      continue;
+    }
+    const auto [user, added] = users->try_emplace(name, NewUser(context));
+    if (!added) {
+      errors += fmt::format("WARNING: Duplicate user '{}' found on line {}. ", name, number);
+      continue;
+    }
+    words.erase(words.begin(), words.begin() + 2);
+    errors += ApplyLine(words, where, context, &user->second);
+  }
+  if (errors.empty()) return {};
+  return errors +
+         "WARNING: ACL errors detected, no change to the previously active ACL rules was performed";
+}
+
+std::string FormatAclFile(const std::vector<AclUserRef>& users) {
+  std::string text;
+  for (const AclUserRef& user : users) {
+    text += "user " + user->name + " " + user->Describe(AclForm::kSaved) + "\n";
+  }
+  return text;
+}
+
+Status AddConfiguredUser(std::string_view definition, const AclRuleContext& context,
+                         AclUserTable* users) {
+  std::vector<std::string> words;
+  if (!SplitArgs(definition, &words)) {
+    return {StatusCode::kInvalidArgument, "unbalanced quotes in the definition of a user"};
+  }
+  if (words.empty() || HasBlanks(words[0])) {
+    return {StatusCode::kInvalidArgument, "a user's name may not be empty or contain blanks"};
+  }
+  AclUserRules user = NewUser(context);
+  std::vector<std::string> rules;
+  if (JoinSelectors({words.begin() + 1, words.end()}, &rules) != nullptr) {
+    return {StatusCode::kInvalidArgument,
+            "unmatched parenthesis in a selector of the user " + words[0]};
+  }
+  for (const std::string& word : rules) {
+    const std::string rule = Unquoted(word);
+    const AclError error = ApplyAclRule(rule, context, &user);
+    if (error == AclError::kNone) continue;
+    const std::string shown = WithoutPassword(rule) == rule ? " '" + rule + "'" : "";
+    return {StatusCode::kInvalidArgument,
+            fmt::format("wrong rule{} for the user {}: {}", shown, words[0], AclErrorText(error))};
+  }
+  users->insert_or_assign(words[0], std::move(user));
+  return {};
+}
+
+std::string FormatConfiguredUser(const AclUser& user) {
+  const std::string plain = user.name + " " + user.Describe(AclForm::kSaved);
+  std::vector<std::string> words;
+  for (const std::string_view word : SplitAtBlanks(plain)) {
+    const bool begins_comment = word.starts_with(';') || word == "#";
+    const bool misread = NeedsQuotes(word) || begins_comment;
+    words.push_back(misread ? QuoteRule(word) : std::string(word));
+  }
+  return fmt::to_string(fmt::join(words, " "));
+}
+
+config::Rows UserRows(UserOptions& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Text("network.requirepass", &o.password, "", kRedis | kMutable | kSecret | kShown | kBasic,
+           "Password of the user \"default\", whom clients are unless AUTH or HELLO names another; "
+           "empty: none. Equal on all nodes."),
+      Row(OptionType::kLines, "network.user", &o.lines, "", kRedis | kSecret,
+          "An ACL user, as \"alice on >password ~cached:* +@read\". One line for each. Equal on "
+          "all nodes."),
+      Text("network.aclfile", &o.file, "", kRedis | kBasic | kPath | kReread,
+           "File with ACL users, for ACL LOAD and ACL SAVE; instead of user lines. Empty: none."),
+      Enum("network.acl-pubsub-default", Via<ToAllChannels>(&o.context.all_channels),
+           "resetchannels", "allchannels|resetchannels", kRedis | kMutable,
+           "Channels that a new ACL user may use."),
+      Int("network.acllog-max-len", &o.log_entries_max, "128", 0, kUnbounded, kRedis | kMutable,
+          "Maximum number of entries in ACL LOG."),
+  };
+}
+
+std::optional<config::Conflict> FindConflict(const UserOptions& options) {
+  if (options.file.empty() || options.lines.empty()) return std::nullopt;
+  return config::Conflict{"aclfile", "there are `user` lines as well", "one of the two"};
+}
+
+Result<AclUserTable> ReadConfiguredUsers(const config::Config& config) {
+  const UserOptions options = config.Read(UserRows);
+  const auto refuse = [&config](std::string_view option, std::string_view why) {
+    return Status(StatusCode::kConfig, fmt::format("{}: {}", config.Where(option), why));
+  };
+  Result<AclUserTable> users =
+      options.file.empty() ? Result<AclUserTable>(AclUserTable()) : ReadAclFile(options);
+  if (!users.ok()) return refuse("aclfile", users.status().message());
+  for (const std::string& line : options.lines) {
+    const size_t before = users->size();
+    const Status added = AddConfiguredUser(line, options.context, &*users);
+    if (!added.ok()) return refuse("user", added.message());
+    if (users->size() == before)
+      return refuse("user",
+                    "Duplicate user found. A user can only be defined once in config files");
+  }
+  // Apply requirepass even with an aclfile. Redis would ignore it, and so admit everybody.
+  if (!options.password.empty())
+    users->try_emplace(std::string(kDefaultUser), DefaultUserOf(options));
+  return users;
+}
+
+ConfiguredUsers::ConfiguredUsers(AclUsers* users, const config::Config* config, AclUserTable table)
+    : users_(*users),
+      config_(*config),
+      table_(std::move(table)),
+      password_(config->Read(UserRows).password) {}
+
+void ConfiguredUsers::SetOptions(const UserOptions& options) {
+  users_.SetAllChannels(options.context.all_channels);
+  users_.log().SetMaxLength(options.log_entries_max);
+}
+
+void ConfiguredUsers::HoldDefault() {
+  if (const auto it = table_.find(kDefaultUser); it != table_.end()) users_.HoldDefault(it->second);
+}
+
+bool ConfiguredUsers::DetectLocalPassword() {
+  const auto it = table_.find(kDefaultUser);
+  holds_ = it != table_.end() && !(it->second.on && it->second.nopass) && users_.RecordsAreOpen();
+  return holds_;
+}
+
+void ConfiguredUsers::ReleaseIfReplicated() {
+  if (!holds_ || users_.RecordsAreOpen()) return;
+  users_.ReleaseDefault();
+  holds_ = false;
+}
+
+bool ConfiguredUsers::IgnoresPassword() const {
+  return !password_.empty() && users_.Authenticate(kDefaultUser, password_) == nullptr;
+}
+
+std::string_view ConfiguredUsers::Difference(const std::string& name) const {
+  const AclUserRef present = users_.Find(name);
+  const auto wanted = table_.find(name);
+  if (name == kDefaultUser && holds_) return "the cluster has no password";
+  if (name == kDefaultUser && IgnoresPassword()) return "requirepass is not its password";
+  if (wanted != table_.end()) {
+    if (present == nullptr) return "the cluster has no such user";
+    return present->rules == wanted->second ? "" : "the cluster has other rules or passwords";
+  }
+  if (name == kDefaultUser) return present->open() ? "" : "only the cluster has a password";
+  return present == nullptr ? "" : "the configuration lacks the user, but the cluster keeps it";
+}
+
+void ConfiguredUsers::ReportDifferences(const keyspace::Records& records) {
+  const bool complete = config_.Read(UserRows).lists_users();
+  std::set<std::string> names = {std::string(kDefaultUser)};
+  for (const auto& [name, rules] : table_) names.insert(name);
+  for (const AclUserRef& user : users_.All()) {
+    if (complete || CameFromFile(records, user->name)) names.insert(user->name);
+  }
+  MutexLock lock(mu_);
+  for (const std::string& name : names) {
+    const std::string_view difference = Difference(name);
+    if (difference.empty()) continue;
+    KIWI_LOG(
+        kWarn,
+        "this node's configuration of an ACL user has no effect: {}; apply it with ACL LOAD, ACL "
+        "SETUSER, ACL DELUSER or CONFIG SET requirepass user={}",
+        difference, name);
+    unapplied_.push_back(name);
+  }
+}
+
+std::vector<std::string> ConfiguredUsers::Unapplied() {
+  MutexLock lock(mu_);
+  for (const std::string& name : std::exchange(unapplied_, {})) {
+    if (!Difference(name).empty()) unapplied_.push_back(name);
+  }
+  return unapplied_;
+}
+
+void ConfiguredUsers::NoteFilesInForce() {
+  std::string password = config_.Read(UserRows).password;
+  MutexLock lock(mu_);
+  password_ = std::move(password);
+  const bool ignored = IgnoresPassword() || holds_;
+  std::erase_if(unapplied_,
+                [ignored](const std::string& name) { return !ignored || name != kDefaultUser; });
+}
+
+Result<AclUserTable> ConfiguredUsers::ReadFile() const {
+  const UserOptions options = config_.Read(UserRows);
+  if (options.file.empty()) return Status(StatusCode::kNotFound, std::string(kNoAclFile));
+  return ReadAclFile(options);
+}
+
+Status ConfiguredUsers::SaveFile() {
+  const std::string path = config_.Read(UserRows).file;
+  if (path.empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
+  if (const Status written = storage::ReplaceFile(path, FormatAclFile(users_.All()));
+      !written.ok()) {
+    KIWI_LOG(kWarn, "cannot write the ACL file error=\"{}\"", written.ToString());
+    return {StatusCode::kIo,
+            "There was an error trying to save the ACLs. Please check the server logs for more "
+            "information"};
+  }
+  NoteFilesInForce();
+  return {};
+}
+
+std::vector<std::string> ConfiguredUsers::Lines() const {
+  const UserOptions options = config_.Read(UserRows);
+  if (!options.file.empty()) return {};
+  // Omit the default user if requirepass describes it fully, unless the configuration already has a `user` line for it.
+  // Such a line may be in an included file, from which CONFIG REWRITE cannot delete it, so it must be overridden.
+  AclUserTable listed;
+  for (const std::string& line : options.lines)
+    (void)AddConfiguredUser(line, options.context, &listed);
+  std::vector<std::string> lines;
+  for (const AclUserRef& user : users_.All()) {
+    const bool implied = user->name == kDefaultUser && user->rules == DefaultUserOf(options);
+    if (!implied || listed.contains(kDefaultUser)) lines.push_back(FormatConfiguredUser(*user));
+  }
+  return lines;
+}
+
+bool ConfiguredUsers::IsPasswordInForce(const std::string& password) const {
+  const AclUserRef user = users_.Default();
+  if (password.empty()) return user->rules.nopass;
+  return std::ranges::count(user->rules.passwords, HashPassword(password)) > 0;
+}
+
+std::vector<std::string> ConfiguredUsers::MakePasswordCommand() const {
+  const UserOptions options = config_.Read(UserRows);
+  return MakeSetUserCommand(kDefaultUser, options.context, PasswordRules(options.password));
+}
+
+}  // namespace kiwi::acl

@@ -1,0 +1,105 @@
+// The ACL users in a node's files: its aclfile, its `user` lines and its requirepass.
+#pragma once
+
+#include <atomic>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "commands/acl/users.h"
+#include "config/option.h"
+#include "keyspace/records.h"
+
+namespace kiwi::config {
+class Config;
+}
+
+namespace kiwi::acl {
+
+// Parses an aclfile, which has one "user <name> <rule> …" per line. A rule may be in double quotes.
+// Returns all errors in one line, worded as in Redis, or an empty string.
+std::string ParseAclFile(std::string_view text, const std::string& path,
+                         const AclRuleContext& context, AclUserTable* users);
+std::string FormatAclFile(const std::vector<AclUserRef>& users);
+
+// Parses "<name> <rule> …" and adds the user to the table, replacing one of the same name. Returns
+// kInvalidArgument for a wrong rule. The message names the rule, but never a password.
+Status AddConfiguredUser(std::string_view definition, const AclRuleContext& context,
+                         AclUserTable* users);
+// Returns a definition that AddConfiguredUser parses back into this user. It is safe as an INI
+// value.
+std::string FormatConfiguredUser(const AclUser& user);
+
+struct UserOptions {
+  std::string password;
+  std::vector<std::string> lines;
+  std::string file;
+  AclRuleContext context;
+  size_t log_entries_max = 0;
+
+  // Returns true if the options are meant to name all users, and do not just set a password.
+  bool lists_users() const { return !file.empty() || !lines.empty(); }
+};
+
+config::Rows UserRows(UserOptions& o);
+std::optional<config::Conflict> FindConflict(const UserOptions& options);
+
+// Returns the users that the configuration names, or kConfig if a definition is wrong.
+Result<AclUserTable> ReadConfiguredUsers(const config::Config& config);
+
+// Compares the users in this node's configuration with the cluster's replicated users, which take precedence
+// (cluster/membership/cluster_config.h), and reports each difference. Thread-safe.
+// If the configuration sets a password and the cluster has none, this node still demands it, as a restarted Redis
+// would. That ends when the cluster gets a password, or when a client of this node removes the password.
+class ConfiguredUsers {
+ public:
+  // `users` and `config` must outlive the object. `table` comes from ReadConfiguredUsers.
+  ConfiguredUsers(AclUsers* users, const config::Config* config, AclUserTable table);
+
+  // Returns the users that the configuration named at the start.
+  const AclUserTable& table() const { return table_; }
+  void SetOptions(const UserOptions& options);
+
+  // Makes logins use the configured default user, if there is one, while the cluster's default user needs no password.
+  void HoldDefault();
+  // Returns true if the configuration sets a password and the cluster has none. ReleaseIfReplicated uses the result.
+  bool DetectLocalPassword();
+  // Undoes HoldDefault if DetectLocalPassword returned true and the cluster now has a password. Call it periodically.
+  void ReleaseIfReplicated();
+
+  // Logs a warning for each configured user that differs from the cluster's. The caller must hold a stripe,
+  // unless no client is served yet.
+  void ReportDifferences(const keyspace::Records& records) KIWI_EXCLUDES(mu_);
+  // Returns those users from ReportDifferences that still differ. A later ACL SETUSER never adds a user to the list.
+  std::vector<std::string> Unapplied() KIWI_EXCLUDES(mu_);
+  // Clears Unapplied() after ACL LOAD or ACL SAVE. The default user stays in it if requirepass is still not in force.
+  void NoteFilesInForce() KIWI_EXCLUDES(mu_);
+
+  // For ACL LOAD and ACL SAVE. Error messages are meant for the client.
+  Result<AclUserTable> ReadFile() const;
+  Status SaveFile();
+  // Returns the `user` lines for CONFIG REWRITE.
+  std::vector<std::string> Lines() const;
+  // Returns true if the default user has this password; "" means none.
+  bool IsPasswordInForce(const std::string& password) const;
+  // Returns the internal write that gives the default user the current requirepass.
+  std::vector<std::string> MakePasswordCommand() const;
+
+ private:
+  // Describes how the cluster's user `name` differs from the configured one. Returns an empty text if they are equal.
+  std::string_view Difference(const std::string& name) const KIWI_REQUIRES(mu_);
+  bool IgnoresPassword() const KIWI_REQUIRES(mu_);
+
+  AclUsers& users_;
+  const config::Config& config_;
+  const AclUserTable table_;
+  std::atomic<bool> holds_{false};  // Set by DetectLocalPassword, cleared by ReleaseIfReplicated.
+  Mutex mu_;
+  std::string password_ KIWI_GUARDED_BY(mu_);
+  std::vector<std::string> unapplied_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::acl

@@ -1,0 +1,441 @@
+#include "commands/acl/users.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <utility>
+
+#include "base/hash.h"
+#include "base/log.h"
+#include "base/numbers.h"
+#include "commands/core/args.h"
+#include "commands/core/command.h"
+
+namespace kiwi::acl {
+
+using commands::Args;
+using resp::ReplyWriter;
+
+namespace {
+
+std::string UserRecord(std::string_view user) {
+  return std::string(kUserRecords) + std::string(user);
+}
+
+// Decodes a user's record. If it is malformed, logs an error and returns a disabled user without permissions.
+AclUserRules RulesOf(std::string_view name, const std::string& text) {
+  AclUserRules rules;
+  if (const Status status = DecodeUser(text, &rules); !status.ok()) {
+    KIWI_LOG(kError, "cannot read an ACL user, disabled the user on this node user={} error=\"{}\"",
+             name, status.ToString());
+    return {};
+  }
+  return rules;
+}
+
+uint64_t DigestOf(const std::string* text) { return text == nullptr ? 0 : Checksum64(*text); }
+
+// Compares in constant time, so that timing does not reveal where the hashes differ.
+bool SameHash(std::string_view a, std::string_view b) {
+  if (a.size() != b.size()) return false;
+  unsigned char difference = 0;
+  for (size_t i = 0; i < a.size(); ++i) difference |= static_cast<unsigned char>(a[i] ^ b[i]);
+  return difference == 0;
+}
+
+std::vector<std::string> SelectorRules(const AclUser& user, size_t index, AclForm form) {
+  const AclSelectorRules& selector = user.rules.selectors[index];
+  std::vector<std::string> rules = KeyPatternRules(selector, form);
+  if (!selector.all_channels) rules.emplace_back("resetchannels");
+  for (std::string& rule : ChannelPatternRules(selector)) rules.push_back(std::move(rule));
+  if (selector.databases) rules.push_back(DatabaseRule(selector));
+  for (std::string& rule : CommandRules(selector)) rules.push_back(std::move(rule));
+  return rules;
+}
+
+}  // namespace
+
+bool AclUser::Accepts(std::string_view password_hash) const {
+  bool right = rules.nopass;
+  for (const std::string& hash : rules.passwords) right |= SameHash(hash, password_hash);
+  return rules.on && right;
+}
+
+std::string AclUser::Describe(AclForm form) const {
+  std::string text = rules.on ? "on" : "off";
+  if (rules.nopass) text += " nopass";
+  text += rules.skips_sanitize ? " skip-sanitize-payload" : " sanitize-payload";
+  for (const std::string& hash : rules.passwords) text += " #" + hash;
+  for (size_t i = 0; i < rules.selectors.size(); ++i) {
+    std::vector<std::string> words = SelectorRules(*this, i, form);
+    for (std::string& word : words) {
+      // Quote words that the file parser would misread: it splits a selector with SplitArgs,
+      // and ends it at a final ')'.
+      const bool misread = i == 0 ? HasBlanks(word) : NeedsQuotes(word) || word.ends_with(')');
+      if (misread && form == AclForm::kSaved) word = QuoteRule(word);
+    }
+    const std::string part = fmt::to_string(fmt::join(words, " "));
+    text += i == 0 ? " " + part : " (" + part + ")";
+  }
+  return text;
+}
+
+AclUserRef UserInRecords(const keyspace::Records& records, std::string_view name) {
+  const keyspace::Records::Text text = records.Find(UserRecord(name));
+  if (text != nullptr) return std::make_shared<AclUser>(name, 0, RulesOf(name, *text));
+  return name == kDefaultUser ? std::make_shared<AclUser>(name, 0, OpenUser()) : nullptr;
+}
+
+uint64_t UserDigest(const keyspace::Records& records, std::string_view name) {
+  return DigestOf(records.Find(UserRecord(name)).get());
+}
+
+AclUsers::AclUsers() {
+  MutexLock lock(mu_);
+  users_ = Load({});
+}
+
+void AclUsers::Follow(keyspace::Records* records) {
+  records_ = records;
+  records->AddListener(this);
+  OnRecordsReplaced();
+}
+
+// --- look-ups ---
+
+AclUserRef AclUsers::Find(std::string_view name) const {
+  MutexLock lock(mu_);
+  const Map& users = presumed_.empty() ? users_ : presumed_;
+  const auto it = users.find(name);
+  if (it == users.end()) return nullptr;
+  // A password in the cluster's record wins over one in the configuration.
+  const AclUser& user = *it->second;
+  if (!held_default_ || name != kDefaultUser || !user.open()) return it->second;
+  AclUserRules held = *held_default_;
+  // Once the cluster has a record of this user, take the permissions from it. Only the login stays local.
+  if (user.digest != 0) held.selectors = user.rules.selectors;
+  return std::make_shared<AclUser>(name, user.life, std::move(held), user.digest);
+}
+
+std::vector<AclUserRef> AclUsers::All() const {
+  const AclUserRef default_user = Default();
+  MutexLock lock(mu_);
+  std::vector<AclUserRef> all;
+  all.reserve(users_.size());
+  // Apply HoldDefault here too, or ACL SAVE and CONFIG REWRITE would drop a password that only this node demands.
+  for (const auto& [name, user] : users_) {
+    all.push_back(held_default_ && name == kDefaultUser ? default_user : user);
+  }
+  return all;
+}
+
+AclUserRef AclUsers::Authenticate(std::string_view name, std::string_view password) const {
+  AclUserRef user = Find(name);
+  return user != nullptr && user->Accepts(HashPassword(password)) ? user : nullptr;
+}
+
+bool AclUsers::Exists(const AclUser& user) const {
+  const AclUserRef present = Find(user.name);
+  return present != nullptr && present->life == user.life;
+}
+
+// --- the configured default user, until the cluster's is known ---
+
+bool AclUsers::RecordsAreOpen() const {
+  MutexLock lock(mu_);
+  return users_.find(kDefaultUser)->second->open();
+}
+
+void AclUsers::HoldDefault(const AclUserRules& rules) {
+  MutexLock lock(mu_);
+  held_default_ = rules;
+  Touch();
+}
+
+void AclUsers::ReleaseDefault() {
+  MutexLock lock(mu_);
+  held_default_.reset();
+  Touch();
+}
+
+// --- the users of a node that has not caught up ---
+
+void AclUsers::Presume(const keyspace::Records& newest) {
+  MutexLock lock(mu_);
+  presumed_ = Load(newest);
+  caught_up_ = false;
+  Touch();
+}
+
+void AclUsers::NoteCaughtUp() {
+  if (caught_up()) return;
+  MutexLock lock(mu_);
+  presumed_.clear();
+  Touch();
+  caught_up_ = true;
+}
+
+// --- connections that delete their own user ---
+
+AclUsers::Spared::Spared(AclUsers* users, uint64_t client_id) : users_(*users), id_(client_id) {
+  MutexLock lock(users_.mu_);
+  users_.spared_.insert(id_);
+}
+
+AclUsers::Spared::~Spared() {
+  MutexLock lock(users_.mu_);
+  users_.spared_.erase(users_.spared_.find(id_));
+}
+
+bool AclUsers::IsSpared(uint64_t client_id) const {
+  MutexLock lock(mu_);
+  return spared_.contains(client_id);
+}
+
+// --- changes ---
+
+void AclUsers::OnRecordChanged(std::string_view record, const std::string* text) {
+  if (record == kDeletedUsersRecord && text != nullptr) {
+    MutexLock lock(mu_);
+    deletions_ = *text;
+  }
+  if (!record.starts_with(kUserRecords)) return;
+  const std::string_view name = record.substr(kUserRecords.size());
+  AclUserRef before;
+  AclUserRef now;
+  {
+    MutexLock lock(mu_);
+    const auto it = users_.find(name);
+    if (it != users_.end()) before = it->second;
+    if (text != nullptr) {
+      now = Make(name, text);
+      users_.insert_or_assign(std::string(name), now);
+    } else if (before != nullptr) {
+      users_.erase(it);
+    }
+    Touch();
+  }
+  NotifyChange(before, now);
+}
+
+void AclUsers::OnRecordsReplaced() {
+  std::vector<std::pair<AclUserRef, AclUserRef>> changes;
+  {
+    MutexLock lock(mu_);
+    const Map old = users_;
+    // A snapshot does not tell which users were deleted and created again. So if the deletion count has changed,
+    // treat all users but the default one as new.
+    const keyspace::Records::Text text = records_->Find(kDeletedUsersRecord);
+    const std::string deletions = text == nullptr ? std::string() : *text;
+    if (std::exchange(deletions_, deletions) != deletions) {
+      std::erase_if(users_, [](const auto& user) { return user.first != kDefaultUser; });
+    }
+    users_ = Load(*records_);
+    for (const auto& [name, before] : old) {
+      const auto it = users_.find(name);
+      const bool survives = it != users_.end() && it->second->life == before->life;
+      changes.emplace_back(before, survives ? it->second : nullptr);
+    }
+    Touch();
+  }
+  for (const auto& [before, now] : changes) NotifyChange(before, now);
+}
+
+void AclUsers::NotifyChange(const AclUserRef& before, const AclUserRef& now) const {
+  if (on_changed_ && before != nullptr) on_changed_(*before, now.get());
+}
+
+AclUsers::Map AclUsers::Load(const keyspace::Records& records) {
+  std::vector<std::pair<std::string_view, const std::string*>> texts = {{kDefaultUser, nullptr}};
+  records.ForEach(kUserRecords, [&](std::string_view record, const keyspace::Records::Text& text) {
+    texts.emplace_back(record.substr(kUserRecords.size()), text.get());
+  });
+  Map users;
+  for (const auto& [name, text] : texts)
+    users.insert_or_assign(std::string(name), Make(name, text));
+  return users;
+}
+
+// Builds a user from its record `text`. That is null only for a default user without a record, who needs no password.
+AclUserRef AclUsers::Make(std::string_view name, const std::string* text) {
+  const auto it = users_.find(name);
+  return std::make_shared<AclUser>(name, it == users_.end() ? next_life_++ : it->second->life,
+                                   text == nullptr ? OpenUser() : RulesOf(name, *text),
+                                   DigestOf(text));
+}
+
+// --- changes through the log ---
+
+namespace {
+
+constexpr std::string_view kAllChannelsRule = "allchannels";
+constexpr std::string_view kNoChannelsRule = "resetchannels";
+
+// The record with the user names of the last applied configuration, each preceded by a space.
+constexpr std::string_view kNamesInFile = "users-in-file";
+
+std::string JoinNames(const AclUserTable& users) {
+  std::string names;
+  for (const auto& [name, rules] : users) names += " " + name;
+  return names;
+}
+
+void Store(keyspace::Records& records, const std::string& name, const AclUserRules& rules) {
+  std::string text = EncodeUser(rules);
+  const keyspace::Records::Text present = records.Find(UserRecord(name));
+  if (present == nullptr || *present != text) records.Set(UserRecord(name), std::move(text));
+}
+
+void StoreFile(keyspace::Records& records, const AclUserTable& users) {
+  for (const auto& [name, rules] : users) Store(records, name, rules);
+  if (!UsersAreSettled(records)) Store(records, std::string(kDefaultUser), OpenUser());
+  records.Set(kNamesInFile, JoinNames(users));
+}
+
+// Parses pairs of a name and a record. Writes an error reply and returns false if they are
+// malformed.
+bool UserTableArgs(Args args, ReplyWriter& reply, AclUserTable* users) {
+  if (args.size() % 2 == 0) {
+    reply.Error(commands::kSyntaxError);
+    return false;
+  }
+  for (size_t i = 1; i < args.size(); i += 2) {
+    AclUserRules rules;
+    if (const Status status = DecodeUser(args[i + 1], &rules); !status.ok()) {
+      reply.Error("ERR " + std::string(status.message()));
+      return false;
+    }
+    users->insert_or_assign(std::string(args[i]), std::move(rules));
+  }
+  return true;
+}
+
+void SetUser(keyspace::Records& records, Args args, ReplyWriter& reply) {
+  const AclRuleContext context{.all_channels = args[2] == kAllChannelsRule, .check_names = false};
+  AclUserRules rules = NewUser(context);
+  if (const AclUserRef present = UserInRecords(records, args[1])) rules = present->rules;
+  for (const std::string_view rule : args.subspan(3)) {
+    const AclError error = ApplyAclRule(rule, context, &rules);
+    if (error == AclError::kNone) continue;
+    return reply.Error("ERR Error in ACL SETUSER modifier '" +
+                       std::string(commands::UpToNul(rule)) +
+                       "': " + std::string(AclErrorText(error)));
+  }
+  std::string record = EncodeUser(rules);
+  if (record.size() > kUserBytesMax) {
+    return reply.Error("ERR The rules of one user may take at most 16 MB");
+  }
+  records.Set(UserRecord(args[1]), std::move(record));
+  reply.Ok();
+}
+
+void DeleteUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
+  int64_t deleted = 0;
+  for (const std::string_view name : args.subspan(1)) {
+    if (name != kDefaultUser) deleted += DeleteUser(records, name);
+  }
+  reply.Integer(deleted);
+}
+
+void ReplaceUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
+  AclUserTable users;
+  if (!UserTableArgs(args, reply, &users)) return;
+  // Refuse until the first leader has stored its configured default user. Otherwise StoreFile would store a
+  // default user without a password.
+  if (!UsersAreSettled(records) && !users.contains(kDefaultUser)) {
+    return reply.Error("TRYAGAIN The new cluster has not stored its users yet");
+  }
+  std::vector<std::string> old;
+  records.ForEach(kUserRecords, [&](std::string_view record, const keyspace::Records::Text&) {
+    if (record != UserRecord(kDefaultUser)) old.emplace_back(record.substr(kUserRecords.size()));
+  });
+  for (const std::string& name : old) {
+    if (!users.contains(name)) DeleteUser(records, name);
+  }
+  StoreFile(records, users);
+  reply.Ok();
+}
+
+void FileUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
+  AclUserTable users;
+  if (!UserTableArgs(args, reply, &users)) return;
+  const keyspace::Records::Text before = records.Find(kNamesInFile);
+  std::string_view rest;
+  if (before != nullptr) rest = *before;
+  while (!rest.empty()) {
+    rest.remove_prefix(1);
+    const std::string_view name = rest.substr(0, rest.find(' '));
+    rest.remove_prefix(name.size());
+    if (users.contains(name)) continue;
+    if (name == kDefaultUser) {
+      Store(records, std::string(name), OpenUser());
+    } else {
+      DeleteUser(records, name);
+    }
+  }
+  StoreFile(records, users);
+  reply.Ok();
+}
+
+void FirstUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
+  UsersAreSettled(records) ? reply.Ok() : FileUsers(records, args, reply);
+}
+
+}  // namespace
+
+bool DeleteUser(keyspace::Records& records, std::string_view name) {
+  if (!records.Remove(UserRecord(name))) return false;
+  uint64_t count = 0;
+  const keyspace::Records::Text text = records.Find(kDeletedUsersRecord);
+  if (text != nullptr && !ParseUint64(*text, &count)) count = 0;
+  records.Set(kDeletedUsersRecord, std::to_string(count + 1));
+  return true;
+}
+
+void ApplyUsersCommand(keyspace::Records& records, Args args, ReplyWriter& reply) {
+  const auto is = [&](std::string_view name) { return commands::EqualsIgnoreCase(args[0], name); };
+  if (is(kSetUserCommand) && args.size() >= 3) return SetUser(records, args, reply);
+  if (is(kDeleteUsersCommand)) return DeleteUsers(records, args, reply);
+  if (is(kReplaceUsersCommand)) return ReplaceUsers(records, args, reply);
+  if (is(kFileUsersCommand)) return FileUsers(records, args, reply);
+  if (is(kFirstUsersCommand)) return FirstUsers(records, args, reply);
+}
+
+std::vector<std::string> MakeSetUserCommand(std::string_view user, const AclRuleContext& context,
+                                            const std::vector<std::string>& rules) {
+  std::vector<std::string> args = {
+      std::string(kSetUserCommand), std::string(user),
+      std::string(context.all_channels ? kAllChannelsRule : kNoChannelsRule)};
+  for (const std::string& rule : rules) args.push_back(WithoutPassword(rule));
+  return args;
+}
+
+std::vector<std::string> MakeUsersCommand(std::string_view name, const AclUserTable& users) {
+  std::vector<std::string> args = {std::string(name)};
+  for (const auto& [user, rules] : users) {
+    args.push_back(user);
+    args.push_back(EncodeUser(rules));
+  }
+  return args;
+}
+
+bool UsersAreSettled(const keyspace::Records& records) {
+  return records.Find(UserRecord(kDefaultUser)) != nullptr;
+}
+
+bool CameFromFile(const keyspace::Records& records, std::string_view name) {
+  const keyspace::Records::Text names = records.Find(kNamesInFile);
+  return names != nullptr &&
+         (*names + " ").find(" " + std::string(name) + " ") != std::string::npos;
+}
+
+bool FileUsersInForce(const keyspace::Records& records, const AclUserTable& users) {
+  const keyspace::Records::Text names = records.Find(kNamesInFile);
+  if (!UsersAreSettled(records) || names == nullptr || *names != JoinNames(users)) return false;
+  for (const auto& [name, rules] : users) {
+    const keyspace::Records::Text record = records.Find(UserRecord(name));
+    if (record == nullptr || *record != EncodeUser(rules)) return false;
+  }
+  return true;
+}
+
+}  // namespace kiwi::acl

@@ -1,0 +1,73 @@
+// The memory of one interpreter: one range of addresses that holds everything that Lua allocates, and the
+// allocator's own state. So an image of the range is an image of the interpreter, and putting the image
+// back undoes whatever a script has done.
+//
+// The same sequence of calls gives the same layout, so nodes agree on when a script runs out of memory.
+// The range lies at a random address whose low 32 bits are always the same. Lua hashes only those bits of
+// a pointer, so nodes also agree on the order of a table whose keys are tables.
+#pragma once
+
+#include <array>
+#include <cstddef>
+#include <cstdint>
+#include <string>
+
+namespace kiwi::lua {
+
+// The reason for ending a script in a way that it cannot catch.
+enum class Stop : uint8_t {
+  kNone,
+  kBudget,     // the work budget is used up
+  kKilled,     // SCRIPT KILL or FUNCTION KILL
+  kAbandoned,  // the host will rerun the script in another mode
+};
+
+// The allocator's state. Stored at the start of the range, and so part of each image.
+struct HeapState {
+  static constexpr size_t kClasses = 160;
+
+  char* top = nullptr;  // start of the unallocated space
+  char* end = nullptr;
+  char* high = nullptr;  // highest `top` since the image was restored
+  int64_t budget = 0;    // remaining work, in VM instructions
+  size_t used = 0;       // bytes in use
+  uint64_t hash_seed = 0;
+  Stop stop = Stop::kNone;
+  void* run = nullptr;  // the current call's Run (runtime.h)
+  std::array<void*, kClasses> free = {};
+
+  // Implements lua_Alloc.
+  static void* Allocate(void* state, void* block, size_t old_size, size_t new_size);
+  void* Take(size_t size);
+  void Give(void* block, size_t size);
+};
+
+// Owns the address range of one interpreter. Not thread-safe.
+class Heap {
+ public:
+  static constexpr size_t kBytes = size_t{256} << 20;  // per script; equal on all nodes
+
+  // Reserves the range, with inaccessible pages on both sides.
+  Heap();
+  ~Heap();
+  Heap(const Heap&) = delete;
+  Heap& operator=(const Heap&) = delete;
+
+  bool valid() const { return state_ != nullptr; }  // false if the mapping failed
+  HeapState& state() { return *state_; }
+
+  // Returns the highest use of the range so far. Restore resets it to the value that was saved in the image.
+  size_t peak_bytes() const;
+
+  std::string TakeImage() const;
+  void Restore(const std::string& image);
+
+ private:
+  // Makes the freed blocks accessible again under AddressSanitizer.
+  void Unpoison() const;
+
+  char* base_ = nullptr;
+  HeapState* state_ = nullptr;
+};
+
+}  // namespace kiwi::lua

@@ -1,0 +1,125 @@
+// Runs scripts and functions in a Lua 5.1 sandbox. Each call starts from identical memory: an image
+// of the fresh interpreter with the compiled program (heap.h). So nothing survives a call, all
+// nodes get the same results, and a call costs a copy of some ten kilobytes instead of a new
+// interpreter.
+#pragma once
+
+#include <cstdint>
+#include <list>
+#include <map>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "commands/scripting/lua/function.h"
+#include "commands/scripting/lua/heap.h"
+#include "commands/scripting/lua/host.h"
+#include "net/resp/reply_writer.h"
+
+struct lua_State;
+
+namespace kiwi::lua {
+
+// A script or a function library. The views must stay valid during the call.
+struct Program {
+  uint64_t id = 0;        // unique for this text within the process
+  std::string_view text;  // with its first line (#!lua …), if it has one
+  bool library = false;   // a library's functions are called by name
+  // Seeds the hash of long strings, and so their order in tables. Equal on all nodes.
+  uint64_t hash_seed = 0;
+};
+
+struct ScriptCall {
+  std::string_view name;  // function name or script SHA-1, for error messages
+  Args keys;
+  Args args;
+  uint64_t seed = 0;   // for math.random
+  int64_t budget = 0;  // in instructions of the virtual machine
+};
+
+struct CallResult {
+  bool compiled = true;
+  Stop stop = Stop::kNone;  // kAbandoned: there is no reply
+  int64_t work = 0;         // part of the budget that was used
+  size_t heap_bytes = 0;    // peak use of Heap::kBytes
+};
+
+// A Lua state with a cache of compiled programs. Not thread-safe; see InterpreterLease.
+class Interpreter {
+ public:
+  // Approximate memory of a fresh interpreter.
+  static constexpr size_t kFreshBytes = 16 << 10;
+  // Work limits, in VM instructions, on which all nodes must agree. kBudget, about five seconds, bounds the estimated
+  // work of compiling (CompileWork). kLoadBudget bounds the metered work of Load, such as running a library's body.
+  static constexpr int64_t kBudget = 1'000'000'000;
+  static constexpr int64_t kLoadBudget = 100'000'000;
+
+  Interpreter();
+  ~Interpreter();
+  bool valid() const { return L_ != nullptr; }  // false if out of memory
+  Interpreter(const Interpreter&) = delete;
+  Interpreter& operator=(const Interpreter&) = delete;
+
+  // Compiles a program, and runs it if it is a library. Returns the error, or an empty string. Sets *work,
+  // if given, to the work done, which is the same on all nodes.
+  std::string Load(const Program& program, std::vector<Function>* functions = nullptr,
+                   int64_t* work = nullptr);
+
+  // Calls a program and writes its reply.
+  CallResult Call(const Program& program, const ScriptCall& call, Host& host,
+                  resp::ReplyWriter& reply);
+
+  // Memory of compiled programs.
+  size_t memory_bytes() const { return cached_bytes_; }
+
+ private:
+  using ImageKey = std::pair<uint64_t, uint64_t>;
+  static ImageKey KeyOf(const Program& program) { return {program.id, program.hash_seed}; }
+  struct Image {
+    ImageKey key;
+    std::string bytes;
+  };
+  static constexpr size_t kImagesMax = 256;
+  static constexpr size_t kImageBytesMax = 8 << 20;
+
+  const std::string* Find(const Program& program, std::string* error);
+  std::string Compile(const Program& program, std::vector<Function>* functions, int64_t* work);
+
+  Heap heap_;
+  lua_State* L_ = nullptr;
+  std::string fresh_;        // the image without a program
+  std::list<Image> images_;  // most recently used first
+  std::map<ImageKey, std::list<Image>::iterator> by_key_;
+  size_t cached_bytes_ = 0;
+};
+
+// --- leases ---
+
+// Creates the interpreter that all applied calls share. Call it before applying anything. Fails if
+// there is no address space for it.
+Status ReserveApplyInterpreter();
+
+class InterpreterLease {
+ public:
+  enum class For : uint8_t { kRead, kApply };
+  explicit InterpreterLease(For purpose);
+  ~InterpreterLease();
+  InterpreterLease(const InterpreterLease&) = delete;
+  InterpreterLease& operator=(const InterpreterLease&) = delete;
+
+  Interpreter& operator*() const { return *interpreter_; }
+  Interpreter* operator->() const { return interpreter_; }
+
+ private:
+  const For purpose_;
+  Interpreter* interpreter_ = nullptr;
+};
+
+// Returns the approximate memory of one interpreter (used_memory_lua).
+size_t InterpreterBytes();
+
+}  // namespace kiwi::lua

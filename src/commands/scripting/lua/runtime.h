@@ -1,0 +1,193 @@
+// Internals of script/, shared by the interpreter and the sandbox's libraries. Lua is linked as
+// C++, so its errors are exceptions and destructors run.
+#pragma once
+
+#include <cmath>
+#include <cstdint>
+#include <limits>
+#include <lua5.1/lua.hpp>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "commands/scripting/lua/function.h"
+#include "commands/scripting/lua/heap.h"
+#include "commands/scripting/lua/host.h"
+#include "net/resp/reply_writer.h"
+
+struct lua_State;
+
+namespace kiwi::lua {
+
+// Instructions between two calls of the hook that charges them.
+inline constexpr int kHookInstructions = 1000;
+
+// The work of printing one number.
+inline constexpr int64_t kNumberTextWork = 40;
+
+// A call of a script, or the load of a library.
+struct Run {
+  Host* host = nullptr;
+  uint64_t random_state = 0;                   // math.random uses the low 48 bits
+  int resp_version = 2;                        // for the replies that the script sees
+  std::vector<Function>* registers = nullptr;  // set while a library is loading
+  uint32_t hooks = 0;                          // number of count hooks so far
+  size_t held_bytes = 0;                       // in all HeldBuffers
+};
+
+inline HeapState& HeapOf(lua_State* L) {
+  void* state = nullptr;
+  lua_getallocf(L, &state);
+  return *static_cast<HeapState*>(state);
+}
+inline Run& RunOf(lua_State* L) { return *static_cast<Run*>(HeapOf(L).run); }
+
+// Accounts for a buffer that a library function, such as gsub, keeps outside the Lua heap while it calls back into the
+// script. Such calls can nest, so the constructor raises an error if all held buffers together exceed Heap::kBytes.
+class HeldBuffer {
+ public:
+  HeldBuffer(lua_State* L, std::string_view buffer) : run_(RunOf(L)), before_(run_.held_bytes) {
+    if (before_ + buffer.size() > Heap::kBytes) luaL_error(L, "not enough memory");
+    run_.held_bytes += buffer.size();
+  }
+  ~HeldBuffer() { run_.held_bytes = before_; }
+  HeldBuffer(const HeldBuffer&) = delete;
+  HeldBuffer& operator=(const HeldBuffer&) = delete;
+
+ private:
+  Run& run_;
+  const size_t before_;
+};
+
+// Ends the script for the reason in HeapState::stop.
+[[noreturn]] void RaiseStop(lua_State* L);
+// Charges work to the script's budget, and ends the script if the budget is used up.
+void Charge(lua_State* L, int64_t work);
+// Returns the most work that compiling the text takes.
+int64_t CompileWork(std::string_view text);
+// Returns `status`, the result of lua_pcall, lua_resume or luaL_loadbuffer. If the script must end, raises the stop
+// again instead, so that scripts cannot catch it. Call it before reading the stack: after catching a foreign exception
+// such as a stop, Lua leaves an uninitialized slot in place of the error.
+inline int PassStop(lua_State* L, int status) {
+  if (status < 0 || HeapOf(L).stop != Stop::kNone || HeapOf(L).budget < 0) [[unlikely]]
+    RaiseStop(L);
+  return status;
+}
+// Raises a table {err = text}, as the functions of `redis` do.
+[[noreturn]] void RaiseError(lua_State* L, std::string_view text);
+
+inline std::string_view StringAt(lua_State* L, int index) {
+  size_t size = 0;
+  const char* const bytes = lua_tolstring(L, index, &size);
+  return {bytes, size};
+}
+// Returns `text` up to its first NUL, as Redis and Lua read a C string.
+inline std::string_view UpToNul(std::string_view text) { return text.substr(0, text.find('\0')); }
+inline std::string_view CheckString(lua_State* L, int argument) {
+  size_t size = 0;
+  const char* const bytes = luaL_checklstring(L, argument, &size);
+  return {bytes, size};
+}
+inline void PushString(lua_State* L, std::string_view text) {
+  lua_pushlstring(L, text.data(), text.size());
+}
+
+// Replaces every NaN by one fixed NaN, because its sign and payload differ between processors. Each number must pass
+// through this function before it becomes text or bytes.
+inline double CanonicalNumber(double number) {
+  return std::isnan(number) ? std::numeric_limits<double>::quiet_NaN() : number;
+}
+// Drops the fraction. NaN and numbers out of range give INT64_MIN on all processors, as in Redis on x86-64.
+inline int64_t TruncateToInt64(double number) {
+  return number >= -0x1.0p63 && number < 0x1.0p63 ? static_cast<int64_t>(number) : INT64_MIN;
+}
+// Returns base^exponent, correctly rounded, and charges the script unless `L` is null.
+double Power(lua_State* L, double base, double exponent);
+
+// Indexes in the Lua registry.
+enum Slot : int {
+  kGlobals = 1,       // the real globals, of which _G is a read-only view
+  kGlobalsMeta,       // the metatable of _G
+  kLoadGlobals,       // the globals while a library is loading
+  kStringMeta,        // the metatable of strings, read-only
+  kGlobalsMetaView,   // the metatable of _G as scripts see it
+  kLibraryFunctions,  // a library's callbacks by name, or a script's compiled chunk
+  kObjectNumbers,     // the objects that tostring has seen, with their numbers
+};
+inline void PushSlot(lua_State* L, Slot slot) { lua_rawgeti(L, LUA_REGISTRYINDEX, slot); }
+inline void SetSlot(lua_State* L, Slot slot) { lua_rawseti(L, LUA_REGISTRYINDEX, slot); }
+
+// Replaces the table on the top of the stack by a view, which reads through to it and refuses changes.
+void Protect(lua_State* L);
+// If the value at `index` is a view made by Protect, pushes the underlying table and returns true. That table is
+// writable, so it must never reach a script.
+bool PushProtected(lua_State* L, int index);
+int RefuseChange(lua_State* L);  // Raises the error for a write to a view.
+
+// Builds the sandbox. Globals and the fields of `redis` are created lazily.
+void MakeSandbox(lua_State* L);
+// Creates the globals and the fields of `redis` that the program's text mentions, so that they become part of its
+// cached heap image and need not be created in each call.
+void MakeNamed(lua_State* L, std::string_view program);
+// Creates the globals for loading a library: only `redis`, in which an unknown field is an error.
+void MakeLoadGlobals(lua_State* L);
+
+// A lazily created field of a table.
+struct Member {
+  const char* name;
+  void (*push)(lua_State* L);
+};
+template <lua_CFunction kFunction>
+void PushFunction(lua_State* L) {
+  lua_pushcfunction(L, kFunction);
+}
+// Creates the members that `text` mentions, in the table on top of the stack.
+void MakeNamedMembers(lua_State* L, std::span<const Member> members, std::string_view text,
+                      bool all = false);
+std::span<const Member> BaseMembers();   // the global functions
+std::span<const Member> RedisMembers();  // the fields of `redis`
+
+// The libraries. Each leaves its table on the stack.
+void OpenString(lua_State* L);
+void OpenMath(lua_State* L);
+void OpenBit(lua_State* L);
+void OpenJson(lua_State* L);
+void OpenMsgpack(lua_State* L);
+void OpenStruct(lua_State* L);
+void OpenRedisForLoad(lua_State* L);
+
+// Looks up a function in Lua's own library "_G", "coroutine", "string", "table" or "math". Returns
+// null if there is none.
+lua_CFunction StandardFunction(std::string_view library, std::string_view name);
+void PushStandard(lua_State* L, std::string_view library, std::string_view name);
+void OpenStandard(lua_State* L, std::string_view library);  // pushes a table of all members
+
+// Sets functions in the table on the top of the stack.
+inline void SetFunctions(lua_State* L, const luaL_Reg* functions) {
+  luaL_register(L, nullptr, functions);
+}
+
+// --- overrides.cc ---
+
+// Marks `L` as this thread's running interpreter for the scope, so that overrides.cc can charge it.
+class RunningState {
+ public:
+  explicit RunningState(lua_State* L);
+  ~RunningState();
+  RunningState(const RunningState&) = delete;
+  RunningState& operator=(const RunningState&) = delete;
+
+ private:
+  lua_State* const outer_;
+};
+
+// --- reply.cc ---
+
+// Converts one complete RESP reply to a Lua value, as Valkey does, and pushes it.
+void PushReply(lua_State* L, std::string_view reply);
+// Pops a Lua value and writes it as a reply, as Valkey does. `script_resp3` means that the script
+// called redis.setresp(3).
+void WriteValue(lua_State* L, bool script_resp3, resp::ReplyWriter& reply);
+
+}  // namespace kiwi::lua

@@ -1,0 +1,65 @@
+// Tracks scripts that run longer than busy-reply-threshold. Meanwhile clients get BUSY, and SCRIPT
+// KILL or FUNCTION KILL can end them. Thread-safe.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "commands/scripting/lua/heap.h"
+#include "commands/scripting/lua/host.h"
+#include "config/option.h"
+
+namespace kiwi::lua {
+
+// Tracks one running script. Host::Poll calls Poll, which reports the script as busy once it exceeds the threshold.
+class WatchedCall {
+ public:
+  // `killable` must be false for a replicated call, which every node has to finish.
+  WatchedCall(std::string_view name, Args command, bool function, bool killable)
+      : name_(name), command_(command), function_(function), killable_(killable) {}
+  ~WatchedCall();
+  WatchedCall(const WatchedCall&) = delete;
+  WatchedCall& operator=(const WatchedCall&) = delete;
+
+  Stop Poll();
+
+ private:
+  friend class ScriptWatch;
+  const std::string_view name_;
+  const Args command_;
+  const bool function_;
+  const bool killable_;
+  int64_t begun_ns_ = 0;  // time of the first poll
+  bool listed_ = false;
+  std::atomic<bool> killed_{false};
+};
+
+class ScriptWatch {
+ public:
+  static void SetThresholdMs(int64_t ms);
+  // Returns true while commands are refused with BUSY.
+  static bool busy() { return busy_.load(std::memory_order_relaxed) != 0; }
+  static std::string BusyError();
+
+  struct Running {
+    std::string name;
+    std::vector<std::string> command;
+    int64_t duration_ms = 0;
+  };
+  static std::optional<Running> Longest();
+
+  // Kills the running scripts or functions. Returns the error, or an empty string.
+  static std::string Kill(bool functions);
+
+ private:
+  friend class WatchedCall;
+  static std::atomic<int> busy_;
+};
+
+config::Rows WatchRows(int64_t& threshold_ms);
+
+}  // namespace kiwi::lua

@@ -1,0 +1,449 @@
+#include "commands/scripting/script_call.h"
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+#include "base/check.h"
+#include "base/coding.h"
+#include "base/hash.h"
+#include "base/numbers.h"
+#include "base/text.h"
+#include "commands/core/args.h"
+#include "commands/core/budget.h"
+#include "commands/core/session_view.h"
+#include "commands/core/spec.h"
+#include "commands/scripting/lua/interpreter.h"
+#include "commands/scripting/script_host.h"
+#include "keyspace/write_checksum.h"
+
+namespace kiwi::commands {
+namespace {
+
+using keyspace::ScriptStore;
+
+constexpr size_t kShaBytes = 40;
+
+// Says how a logged call names its program. EVAL always carries its text, so that it still runs if
+// a SCRIPT FLUSH precedes it in the log.
+enum LoggedKind : uint8_t {
+  kByText = 't',        // The text. Nodes store it only if the same text is sent again soon.
+  kByStoredText = 'T',  // The text, which all nodes store.
+  kBySha = 'h',
+  kByFunction = 'f',
+};
+enum LoggedFlag : uint8_t {
+  kLoggedOutOfMemory = 1,
+  kLoggedClusterMode = 2,
+  kLoggedRestricted = 4,
+  kLoggedRenames = 8,
+  kLoggedAllowAll = 16,
+  kLoggedBarrier = 32,
+};
+
+struct LoggedName {
+  uint8_t kind = kByText;
+  ScriptAdmission admission;
+  std::optional<std::string_view> user;  // Absent for an unrestricted user.
+  std::string_view body;
+};
+
+std::optional<std::string_view> LoggedUser(const acl::AclUser& user) {
+  if (user.permissions.unrestricted()) return std::nullopt;
+  return user.name;
+}
+
+std::string EncodeLoggedName(const LoggedName& name) {
+  const ScriptAdmission& admission = name.admission;
+  std::string out;
+  PutFixed(&out, name.kind);
+  PutFixed(&out, static_cast<uint8_t>((admission.out_of_memory ? kLoggedOutOfMemory : 0) |
+                                      (admission.cluster_mode ? kLoggedClusterMode : 0) |
+                                      (admission.allow_all ? kLoggedAllowAll : 0) |
+                                      (name.user ? kLoggedRestricted : 0) |
+                                      (admission.renames.empty() ? 0 : kLoggedRenames) |
+                                      (admission.barrier == 0 ? 0 : kLoggedBarrier)));
+  PutLengthPrefixed(&out, admission.write_error);
+  PutLengthPrefixed(&out, admission.receivers);
+  PutLengthPrefixed(&out, name.user.value_or(""));
+  if (!admission.renames.empty()) PutLengthPrefixed(&out, admission.renames);
+  if (admission.barrier != 0) PutFixed(&out, admission.barrier);
+  return out.append(name.body);
+}
+
+// Returns false if the text is malformed.
+bool ParseLoggedName(std::string_view in, LoggedName* name) {
+  ScriptAdmission& admission = name->admission;
+  uint8_t flags = 0;
+  std::string_view user;
+  if (!GetFixed(&in, &name->kind) || !GetFixed(&in, &flags) ||
+      !GetLengthPrefixed(&in, &admission.write_error) ||
+      !GetLengthPrefixed(&in, &admission.receivers) || !GetLengthPrefixed(&in, &user)) {
+    return false;
+  }
+  if ((flags & kLoggedRenames) != 0 && !GetLengthPrefixed(&in, &admission.renames)) return false;
+  if ((flags & kLoggedBarrier) != 0 && !GetFixed(&in, &admission.barrier)) return false;
+  admission.out_of_memory = (flags & kLoggedOutOfMemory) != 0;
+  admission.cluster_mode = (flags & kLoggedClusterMode) != 0;
+  admission.allow_all = (flags & kLoggedAllowAll) != 0;
+  if ((flags & kLoggedRestricted) != 0) name->user = user;
+  name->body = in;
+  return true;
+}
+
+enum class Kind : uint8_t { kText, kSha, kFunction };
+
+struct CallForm {
+  Kind kind = Kind::kText;
+  bool read_only = false;
+};
+
+CallForm FormOf(std::string_view command) {
+  static constexpr Keyword<CallForm> kForms[] = {
+      {"evalsha", {Kind::kSha}},        {"eval", {Kind::kText}},
+      {"fcall", {Kind::kFunction}},     {"evalsha_ro", {Kind::kSha, true}},
+      {"eval_ro", {Kind::kText, true}}, {"fcall_ro", {Kind::kFunction, true}}};
+  return FindKeyword(command, kForms).value_or(CallForm());
+}
+
+ScriptTarget Target(keyspace::ScriptRef script, bool replicated) {
+  if (script == nullptr) return {.error = std::string(kUnknownScript)};
+  const auto* const found = script.get();
+  return {.program = script,
+          .script = std::move(script),
+          .name = found->sha,
+          .flags = found->flags,
+          .replicated = replicated};
+}
+
+ScriptTarget FunctionTarget(std::string_view name, const ScriptStore& scripts) {
+  const ScriptStore::FoundFunction found = scripts.FindFunction(name);
+  if (found.library == nullptr) return {.error = "ERR Function not found"};
+  return {.program = found.library,
+          .name = found.function->name,
+          .flags = found.function->flags,
+          .replicated = true};
+}
+
+ScriptTarget TextTarget(std::string_view text, ScriptStore& scripts) {
+  ScriptStore::Found found = scripts.FindText(text);
+  if (found.script != nullptr) return Target(std::move(found.script), found.replicated);
+  uint32_t flags = 0;
+  if (std::string error = lua::ParseScriptHead(text, &flags); !error.empty()) {
+    return {.error = std::move(error)};
+  }
+  return Target(std::make_shared<keyspace::StoredScript>(text, Sha1Hex(text), flags), false);
+}
+
+ScriptTarget ShaTarget(std::string_view sha, const ScriptStore& scripts) {
+  if (sha.size() != kShaBytes) return {.error = std::string(kUnknownScript)};
+  ScriptStore::Found found = scripts.Find(sha);
+  if (found.script == nullptr) found = scripts.Find(AsciiLower(sha));
+  return Target(std::move(found.script), found.replicated);
+}
+
+// Finds the program of a kLoggedScript call. Ignores SHA-1s that only this node has cached, so that all nodes agree.
+ScriptTarget LoggedTarget(const LoggedName& name, ScriptStore& scripts) {
+  const std::string_view body = name.body;
+  switch (name.kind) {
+    case kBySha: {
+      ScriptTarget found = ShaTarget(body, scripts);
+      return found.replicated ? std::move(found) : Target(nullptr, false);
+    }
+    case kByText:
+    case kByStoredText: {
+      ScriptTarget found = TextTarget(body, scripts);
+      if (found.script == nullptr || found.replicated) return found;
+      return Target(
+          name.kind == kByText ? scripts.AddRepeated(found.script) : scripts.Add(found.script),
+          false);
+    }
+    case kByFunction:
+      return FunctionTarget(body, scripts);
+    default:
+      return {.error = "ERR malformed call of a script in the log"};
+  }
+}
+
+// Parses numkeys. Returns false and sets *error if it is invalid.
+bool CountKeys(Args args, bool function, size_t* count, std::string_view* error) {
+  int64_t number = 0;
+  if (!ParseInt64(args[2], &number)) {
+    *error = function ? "ERR Bad number of keys provided" : kNotInteger;
+  } else if (number > static_cast<int64_t>(args.size()) - 3) {
+    *error = "ERR Number of keys can't be greater than number of args";
+  } else if (number < 0) {
+    *error = "ERR Number of keys can't be negative";
+  } else {
+    *count = static_cast<size_t>(number);
+    return true;
+  }
+  return false;
+}
+
+bool FindScriptKeys(Args args, std::vector<int>* positions) {
+  size_t count = 0;
+  std::string_view error;
+  if (args.size() < 3 || !CountKeys(args, false, &count, &error)) return false;
+  for (size_t i = 0; i < count; ++i) positions->push_back(static_cast<int>(i) + 3);
+  return true;
+}
+
+// --- the call ---
+
+// Measures how much memory an applied script adds beyond its arguments, and stores that in ProgramHabits::extra_bytes.
+class GrowthMeter {
+ public:
+  GrowthMeter(const Context& ctx, keyspace::ProgramHabits* habits) : ctx_(ctx), habits_(habits) {
+    if (ctx.session == nullptr && ctx.keyspace.Get(&keyspace::KeyspaceOptions::maxmemory) != 0)
+      expected_bytes_ = ctx.keyspace.memory_bytes() + GrowthOfArgs(ctx.args.subspan(1));
+  }
+  ~GrowthMeter() {
+    if (expected_bytes_ == 0) return;
+    const uint64_t bytes = std::max(ctx_.keyspace.memory_bytes(), expected_bytes_);
+    habits_->extra_bytes.store(bytes - expected_bytes_, std::memory_order_relaxed);
+  }
+  GrowthMeter(const GrowthMeter&) = delete;
+  GrowthMeter& operator=(const GrowthMeter&) = delete;
+
+ private:
+  const Context& ctx_;
+  keyspace::ProgramHabits* const habits_;
+  uint64_t expected_bytes_ = 0;
+};
+
+// Adds the outcome of an applied script (stopped, failed or neither) to the keyspace checksum, by which nodes detect
+// divergence. The script's reply starts at `reply_begin`.
+void NoteScriptEnd(const Context& ctx, lua::Stop stop, size_t reply_begin) {
+  const bool failed = std::string_view(ctx.reply.buffer()).substr(reply_begin).starts_with('-');
+  ctx.keyspace.checksum().AddScriptEnd(ctx.db.access().log_index,
+                                       2 * static_cast<uint64_t>(stop) + (failed ? 1 : 0));
+}
+
+// Runs the program and charges its work to the host's budget. Returns true if it was stopped only by the smaller
+// budget of a net loop (ScriptRun::budget), and so must run again on a worker.
+bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, ScriptHost& host) {
+  const bool applied = ctx.session == nullptr;
+  const lua::InterpreterLease interpreter(applied ? lua::InterpreterLease::For::kApply
+                                                  : lua::InterpreterLease::For::kRead);
+  Budget& budget = host.budget();
+  for (const std::string_view input : ScriptInputs(ctx.args))
+    budget.Grant({.growth = ElementGrowth(input.size())});
+  const int64_t limit = budget.work_left();
+  const int64_t work = ctx.script != nullptr ? std::min(ctx.script->budget, limit) : limit;
+  const size_t begin = ctx.reply.buffer().size();
+  const GrowthMeter meter(ctx, &target.program->habits);
+  const lua::CallResult result = interpreter->Call({.id = target.program->id,
+                                                    .text = target.program->text,
+                                                    .library = target.script == nullptr,
+                                                    .hash_seed = ctx.keyspace.hash_seed()},
+                                                   {.name = target.name,
+                                                    .keys = ctx.args.subspan(3, key_count),
+                                                    .args = ctx.args.subspan(3 + key_count),
+                                                    .seed = ctx.seed,
+                                                    .budget = work},
+                                                   host, ctx.reply);
+  if (applied) NoteScriptEnd(ctx, result.stop, begin);
+  budget.set_work_left(limit - result.work - CopyWork(target.program->text.size()));
+  if (result.compiled && !target.replicated && target.script != nullptr) {
+    ctx.keyspace.scripts().Remember(target.script);
+  }
+  if (result.stop != lua::Stop::kAbandoned) {
+    target.program->habits.slow.store(result.work > kQuickScriptWork, std::memory_order_relaxed);
+  }
+  return result.stop == lua::Stop::kBudget && work < limit;
+}
+
+void RunScript(Context& ctx) {
+  const bool logged = ctx.args[0] == kLoggedScript;
+  const bool applied = ctx.session == nullptr;
+  ScriptStore& scripts = ctx.keyspace.scripts();
+  LoggedName name;
+  if (logged && !ParseLoggedName(ctx.args[1], &name)) {
+    return ctx.reply.Error("ERR malformed call of a script in the log");
+  }
+  ScriptTarget own;
+  if (ctx.script == nullptr) {
+    own = logged ? LoggedTarget(name, scripts) : FindScript(ctx.args, scripts);
+  }
+  const ScriptTarget& target = ctx.script != nullptr ? ctx.script->target : own;
+  const bool function = target.script == nullptr && target.program != nullptr;
+  const CallForm form = logged ? CallForm() : FormOf(ctx.args[0]);
+  size_t key_count = 0;
+  std::string_view count_error;
+  const bool counted =
+      CountKeys(ctx.args, function || form.kind == Kind::kFunction, &key_count, &count_error);
+  // Redis reports an unknown function before a wrong numkeys, but an unknown script after it.
+  if (!counted && (target.program != nullptr || target.error == kUnknownScript)) {
+    return ctx.reply.Error(count_error);
+  }
+  if (target.program == nullptr) return ctx.reply.Error(target.error);
+
+  const bool declared = (target.flags & lua::kUndeclared) == 0;
+  const bool no_writes = (target.flags & lua::kNoWrites) != 0;
+  if (form.read_only && declared && !no_writes) {
+    return ctx.reply.Error("ERR Can not execute a script with write flag using *_ro command.");
+  }
+  lua::WatchedCall watched(target.name, ctx.args, function, /*killable=*/!applied);
+  const acl::AclUserRef logged_user =
+      name.user ? acl::UserInRecords(ctx.keyspace.records(), *name.user) : nullptr;
+  if (name.user && logged_user == nullptr) {
+    return ctx.reply.Error("NOPERM The user who called the script was deleted");
+  }
+  const acl::AclUser* const user =
+      ctx.session != nullptr ? &ctx.session->user() : logged_user.get();
+  ScriptHost host(ctx, target,
+                  {.may_write = applied,
+                   .read_only = form.read_only || no_writes,
+                   .admission = ctx.script != nullptr ? ctx.script->admission : name.admission,
+                   .keys = ctx.args.subspan(3, key_count),
+                   .user = user == nullptr || user->permissions.unrestricted() ? nullptr : user,
+                   .run = ctx.script},
+                  watched);
+  const size_t begin = ctx.reply.buffer().size();
+  if (RunProgram(ctx, target, key_count, host)) {
+    ctx.reply.buffer().resize(begin);
+    ctx.script->end = ScriptRun::End::kSlow;
+  }
+  if (ctx.script != nullptr && ctx.script->end == ScriptRun::End::kAnswered) host.WriteLog();
+}
+
+constexpr std::string_view kKeysNote =
+    "We cannot tell how the keys will be used so we assume the worst, RW and UPDATE";
+constexpr std::string_view kReadKeysNote =
+    "We cannot tell how the keys will be used so we assume the worst, RO and ACCESS";
+constexpr uint16_t kAnyUse = kKeyRW | kKeyAccess | kKeyUpdate;
+constexpr uint16_t kReadUse = kKeyRO | kKeyAccess;
+
+constexpr KeySpec kKeys[] = {
+    {.flags = kAnyUse, .begin = 2, .last = -1, .notes = kKeysNote, .numbered = true}};
+constexpr KeySpec kShaKeys[] = {{.flags = kAnyUse, .begin = 2, .last = -1, .numbered = true}};
+constexpr KeySpec kReadKeys[] = {
+    {.flags = kReadUse, .begin = 2, .last = -1, .notes = kReadKeysNote, .numbered = true}};
+constexpr KeySpec kShaReadKeys[] = {{.flags = kReadUse, .begin = 2, .last = -1, .numbered = true}};
+
+// kCheap lets a net loop try the script with a small budget (kQuickScriptWork). A longer script reruns on a worker.
+constexpr uint32_t kFlags = kNoScript | kStale | kSkipMonitor | kNoMandatoryKeys | kMovableKeys |
+                            kScript | kAllStripes | kCheap;
+
+constexpr std::string_view kScriptCost = "Depends on the script that is executed.";
+constexpr std::string_view kFunctionCost = "Depends on the function that is executed.";
+
+constexpr CommandSpec kEvalCommands[] = {
+    Spec("eval", RunScript, -3, kFlags | kLogged, {.key_specs = kKeys, .find_keys = FindScriptKeys},
+         {"script numkeys [key...] [arg...]", "2.6.0", kScriptCost, "Runs a Lua script."},
+         {.cost = MeteredCost}),
+    Spec("evalsha", RunScript, -3, kFlags | kLogged,
+         {.key_specs = kShaKeys, .find_keys = FindScriptKeys},
+         {"sha1 numkeys [key...] [arg...]", "2.6.0", kScriptCost,
+          "Runs a stored Lua script by its SHA-1."},
+         {.audited = {1, 1, 1}, .cost = MeteredCost}),
+    Spec("eval_ro", RunScript, -3, kFlags | kReadOnly,
+         {.key_specs = kReadKeys, .find_keys = FindScriptKeys},
+         {"script numkeys [key...] [arg...]", "7.0.0", kScriptCost,
+          "Runs a Lua script that only reads."},
+         {.cost = MeteredCost}),
+    Spec("evalsha_ro", RunScript, -3, kFlags | kReadOnly,
+         {.key_specs = kShaReadKeys, .find_keys = FindScriptKeys},
+         {"sha1 numkeys [key...] [arg...]", "7.0.0", kScriptCost,
+          "Runs a stored Lua script that only reads, by its SHA-1."},
+         {.audited = {1, 1, 1}, .cost = MeteredCost}),
+    Spec("fcall", RunScript, -3, kFlags | kLogged,
+         {.key_specs = kKeys, .find_keys = FindScriptKeys},
+         {"function numkeys [key...] [arg...]", "7.0.0", kFunctionCost, "Calls a function."},
+         {.audited = {1, 1, 1}, .cost = MeteredCost}),
+    Spec("fcall_ro", RunScript, -3, kFlags | kReadOnly,
+         {.key_specs = kReadKeys, .find_keys = FindScriptKeys},
+         {"function numkeys [key...] [arg...]", "7.0.0", kFunctionCost,
+          "Calls a function that only reads."},
+         {.audited = {1, 1, 1}, .cost = MeteredCost}),
+    Spec(kLoggedScript, RunScript, -3, kWrite | kInternal | kScript | kAllStripes,
+         {.find_keys = FindScriptKeys},
+         {"", "7.0.0", kScriptCost, "A call of a script or function, as the log holds it."},
+         {.cost = MeteredCost}),
+};
+
+}  // namespace
+
+ScriptTarget FindScript(Args args, ScriptStore& scripts) {
+  switch (FormOf(args[0]).kind) {
+    case Kind::kText:
+      return TextTarget(args[1], scripts);
+    case Kind::kSha:
+      return ShaTarget(args[1], scripts);
+    case Kind::kFunction:
+      return FunctionTarget(args[1], scripts);
+  }
+  return {};
+}
+
+keyspace::StripeSet NamedStripes(Args args) {
+  keyspace::StripeSet stripes;
+  std::vector<int> positions;
+  (void)FindScriptKeys(args, &positions);
+  for (const int i : positions) stripes.AddKey(args[static_cast<size_t>(i)]);
+  return stripes;
+}
+
+bool MayPublish(Args args, const ScriptTarget& target) {
+  return target.program == nullptr || target.program->mentions_publish ||
+         std::ranges::any_of(ScriptInputs(args), [](std::string_view input) {
+           return EqualsIgnoreCase(input, "publish") || EqualsIgnoreCase(input, "spublish");
+         });
+}
+
+std::string LoggedScriptName(Args args, const ScriptTarget& target, const acl::AclUser& user,
+                             const ScriptAdmission& admission) {
+  LoggedName name{.admission = admission, .body = args[1]};
+  name.user = LoggedUser(user);
+  switch (FormOf(args[0]).kind) {
+    case Kind::kFunction:
+      name.kind = kByFunction;
+      break;
+    case Kind::kText:
+      name.kind = target.replicated ? kByStoredText : kByText;
+      break;
+    case Kind::kSha:
+      // Log an unknown SHA-1 as it is, because its script may be loaded before the call is applied. Log the text of a
+      // script that only this node has cached.
+      name.kind = target.program == nullptr || target.replicated ? kBySha : kByStoredText;
+      if (name.kind == kByStoredText) name.body = target.program->text;
+  }
+  return EncodeLoggedName(name);
+}
+
+std::string WithLoggedUser(std::string_view logged_name, const acl::AclUser& user) {
+  LoggedName name;
+  KIWI_CHECK(ParseLoggedName(logged_name, &name), "the text is not a logged name");
+  name.user = LoggedUser(user);
+  return EncodeLoggedName(name);
+}
+
+std::string_view LoggedProgram(std::string_view logged_name) {
+  LoggedName name;
+  return ParseLoggedName(logged_name, &name) ? name.body : std::string_view();
+}
+
+std::string LoggedProgramName(std::string_view logged_name) {
+  LoggedName name;
+  if (!ParseLoggedName(logged_name, &name)) return {};
+  if (name.kind == kByFunction || name.kind == kBySha) return AsciiLower(name.body);
+  return Sha1Hex(name.body);
+}
+
+bool NamesMissingScript(std::string_view logged_name, ScriptStore& scripts) {
+  LoggedName name;
+  return ParseLoggedName(logged_name, &name) && (name.kind == kBySha || name.kind == kByFunction) &&
+         LoggedTarget(name, scripts).program == nullptr;
+}
+
+std::vector<std::string_view> LoggedScriptArgs(Args args, std::string_view logged_name) {
+  std::vector<std::string_view> logged(args.begin(), args.end());
+  logged[0] = kLoggedScript;
+  logged[1] = logged_name;
+  return logged;
+}
+
+Family EvalCommands() { return {Group::kScripting, kEvalCommands}; }
+
+}  // namespace kiwi::commands

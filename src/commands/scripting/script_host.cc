@@ -1,0 +1,317 @@
+#include "commands/scripting/script_host.h"
+
+#include <algorithm>
+#include <atomic>
+#include <chrono>
+#include <thread>
+
+#include "base/clock.h"
+#include "base/coding.h"
+#include "base/hash.h"
+#include "base/log.h"
+#include "base/numbers.h"
+#include "base/random.h"
+#include "commands/core/args.h"
+#include "commands/core/handler_call.h"
+#include "commands/core/pubsub_view.h"
+#include "commands/core/renames.h"
+#include "commands/scripting/lua/function.h"
+#include "keyspace/change.h"
+#include "keyspace/records.h"
+#include "keyspace/write_checksum.h"
+
+namespace kiwi::commands {
+namespace {
+
+std::atomic<bool> g_allow_all{false};
+std::atomic<ScriptHost::Observer> g_observer{nullptr};
+
+constexpr std::string_view kNonLocalKey =
+    "ERR Script attempted to access a non local key in a cluster node";
+
+bool IsDeterministic(const Command& command) {
+  const Determinism determinism = command.spec->determinism;
+  return determinism == Determinism::kIfOnKeys ? command.Is(kWrite | kReadOnly)
+                                               : determinism == Determinism::kAlways;
+}
+
+// Returns true if every node must run the command, so that the script has to go through the log.
+bool MustBeLogged(const Command& command) {
+  return command.Is(kWrite) || command.Is(Special::kPublish);
+}
+
+// Valkey's test suite calls DEBUG SLEEP in a script that writes. An applied script has no server to
+// run DEBUG, so the host sleeps itself.
+bool SleepsForTest(const Command& command, Args args) {
+  return command.Is(Special::kDebug) && args.size() == 3 && EqualsIgnoreCase(args[1], "sleep");
+}
+void SleepForTest(Args args, resp::ReplyWriter& reply) {
+  double seconds = 0;
+  if (!ParseDouble(args[2], &seconds)) return reply.Error(kNotFloat);
+  std::this_thread::sleep_for(std::chrono::duration<double>(std::min(seconds, 1.0)));
+  reply.Ok();
+}
+
+// Returns the stripes that a script must hold to call the command. A command that is neither a read, a write nor fast
+// needs all of them, because it may look at the whole keyspace (see QueuedCommands::Stripes).
+keyspace::StripeSet StripesOf(const Command& command, Args args) {
+  keyspace::StripeSet stripes = CommandTable::Stripes(command, args);
+  if (!command.Is(kWrite | kReadOnly | kFast)) stripes.AddAll();
+  return stripes;
+}
+
+// Makes TIME differ between scripts: returns `unix_us`, raised if needed above the value that the previous script got,
+// and records the result. Only apply calls this, with all stripes held exclusively.
+int64_t ClaimUniqueTime(keyspace::Records& records, int64_t unix_us) {
+  constexpr std::string_view kRecord = "script-time";
+  // If the recorded time is further ahead than this, the wall clock was set back, and TIME goes back with it.
+  constexpr int64_t kLeadUsMax = 1'000'000;
+  const keyspace::Records::Text last = records.Find(kRecord);
+  int64_t last_us = 0;
+  if (last != nullptr && ParseInt64(*last, &last_us) && last_us < unix_us + kLeadUsMax) {
+    unix_us = std::max(unix_us, last_us + 1);
+  }
+  records.Set(kRecord, std::to_string(unix_us));
+  return unix_us;
+}
+
+}  // namespace
+
+void ScriptHost::AllowAll(bool on) { g_allow_all.store(on); }
+bool ScriptHost::AllowsAll() { return g_allow_all.load(std::memory_order_relaxed); }
+
+void ScriptHost::SetObserver(Observer observer) { g_observer.store(observer); }
+
+std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* denied) {
+  if (!CommandTable::ArityOk(command, args.size()) || !command.subcommands.empty()) {
+    return "ERR Wrong number of args calling command from script";
+  }
+  const bool allow_all = options_.admission.allow_all && !command.Is(kScript);
+  if ((command.Is(kNoScript) && !allow_all) || command.spec->handler == nullptr) {
+    return "ERR This Valkey command is not allowed from script";
+  }
+  if (options_.user != nullptr) {
+    *denied = options_.user->permissions.Check(command, args, db_);
+    if (*denied)
+      return "ERR ACL failure in script: " + acl::DeniedText(*denied, options_.user->name);
+    std::string refusal = options_.user->permissions.CheckOptions(command, args, db_);
+    if (!refusal.empty()) return refusal;
+  }
+  if (MustBeLogged(command) && options_.read_only) {
+    return "ERR Write commands are not allowed from read-only scripts.";
+  }
+  const ScriptAdmission& admission = options_.admission;
+  if (command.Is(kWrite) && !admission.write_error.empty())
+    return std::string(admission.write_error);
+  // Refuse for lack of memory only before the script's first write, because its writes cannot be undone.
+  if (command.Is(kDenyOom) && admission.out_of_memory && !has_written_ &&
+      (inner_.target.flags & lua::kAllowOom) == 0) {
+    return "OOM command not allowed when used memory > 'maxmemory'.";
+  }
+  if (!ServesKeys(ctx_.keyspace, command, args)) return std::string(kNonLocalKey);
+  if (admission.cluster_mode) {
+    if (const std::string_view error = CheckClusterMode(command, args); !error.empty())
+      return std::string(error);
+  }
+  if (!options_.may_write || command.Is(Special::kPublish)) return {};
+  if (SleepsForTest(command, args)) return {};
+  if (!IsDeterministic(command)) {
+    return "ERR This command is not allowed from a script that writes: its answer differs "
+           "between nodes";
+  }
+  return {};
+}
+
+std::string_view ScriptHost::CheckClusterMode(const Command& command, Args args) {
+  int slot = kNoSlot;
+  if (!MergeSlots(command, args, &slot)) return kNonLocalKey;
+  if (slot != kNoSlot &&
+      (inner_.target.flags & (lua::kUndeclared | lua::kAllowCrossSlotKeys)) == 0) {
+    if (slot_ == kNoSlot) slot_ = options_.keys.empty() ? slot : KeySlot(options_.keys[0]);
+    if (slot != slot_)
+      return "ERR Script attempted to access keys that do not hash to the same slot";
+  }
+  return ClusterModeError(command, args);
+}
+
+bool ScriptHost::Call(Args args, int resp_version, std::string* reply_bytes,
+                      int64_t* work_left) noexcept {
+  Budget& left = budget();
+  left.set_work_left(*work_left);
+  resp::ReplyWriter reply(reply_bytes, resp_version);
+  reply.set_limit(std::min(static_cast<size_t>(left.growth_left()), lua::Heap::kBytes));
+  const bool goes_on = CheckAndRun(args, reply);
+  if (left.overdrawn() || reply.overflowed()) left.Exhaust();
+  *work_left = left.work_left();
+  return goes_on;
+}
+
+const Command* ScriptHost::Find(Args* args) {
+  if (const Renames renames(options_.admission.renames); !renames.empty()) {
+    renamed_args_.assign(args->begin(), args->end());
+    *args = renamed_args_;
+    return renames.Translate(renamed_args_);
+  }
+  return CommandTable::Get().Find(*args);
+}
+
+bool ScriptHost::CheckAndRun(Args args, resp::ReplyWriter& reply) {
+  const Command* const command = Find(&args);
+  if (command == nullptr || command->Is(kInternal)) {
+    reply.Error("ERR Unknown command called from script");
+    return true;
+  }
+  acl::Denied denied;
+  if (const std::string refusal = Refusal(*command, args, &denied); !refusal.empty()) {
+    reply.Error(refusal);
+    if (const Observer observer = g_observer.load())
+      observer({*command, args, db_, 0, reply.buffer(), true, std::move(denied)});
+    return true;
+  }
+  if (!options_.may_write && MustBeLogged(*command)) {
+    if (options_.run != nullptr) return GiveUp(ScriptRun::End::kWrites);
+    reply.Error("ERR Write commands are not allowed from read-only scripts.");
+    return true;
+  }
+  if (options_.run != nullptr) {
+    const uint64_t held = options_.run->held.bits();
+    if (held != ~uint64_t{0} && (StripesOf(*command, args).bits() & ~held) != 0) {
+      return GiveUp(ScriptRun::End::kOtherKeys);
+    }
+  }
+  has_written_ |= command->Is(kWrite);
+  const Observer observer = g_observer.load(std::memory_order_relaxed);
+  if (observer == nullptr) {
+    Run(*command, args, reply);
+    return true;
+  }
+  const uint64_t start = Ticks::Now();
+  Run(*command, args, reply);
+  const auto elapsed_ns = static_cast<int64_t>(Ticks::ToNs(start, Ticks::Now()));
+  observer({*command, args, db_, elapsed_ns, reply.buffer()});
+  return true;
+}
+
+void ScriptHost::Run(const Command& command, Args args, resp::ReplyWriter& reply) {
+  const keyspace::AccessContext& access = ctx_.db.access();
+  // PUBLISH counts as growth too, because a message stays in memory until all subscribers have read it.
+  if (command.Is(kDenyOom) || command.Is(Special::kPublish)) {
+    const keyspace::Db db(ctx_.keyspace, db_, access);
+    if (!budget().Take({.growth = GrowthOfStoredArgs(command, args, db)}))
+      return reply.Error(kOverBudget);
+  }
+  if (command.Is(Special::kSelect)) return Select(args, reply);
+  if (command.Is(Special::kTime)) return Time(reply);
+  if (command.Is(Special::kPublish)) return Publish(command, args, reply);
+  if (ctx_.server == nullptr && SleepsForTest(command, args)) return SleepForTest(args, reply);
+  if (command.Is(kWrite)) ctx_.keyspace.checksum().AddScriptWrite(access.log_index, args);
+  CallHandler(ctx_.keyspace, command,
+              {.args = args,
+               .db = db_,
+               .access = access,
+               .seed = Random(ctx_.seed + ++calls_).Next(),
+               .client_id = access.cause == nullptr ? 0 : access.cause->client_id,
+               .session = ctx_.session,
+               .server = ctx_.server,
+               .script = &inner_,
+               .budget = &budget()},
+              reply);
+}
+
+void ScriptHost::Publish(const Command& command, Args args, resp::ReplyWriter& reply) {
+  const SubscriptionKind kind = PublishedKind(command);
+  ctx_.keyspace.TellPublished(kind == SubscriptionKind::kShardChannel, args[1], args[2],
+                              options_.admission.barrier);
+  reply.Integer(static_cast<int64_t>(receivers_.Find(kind, args[1])));
+}
+
+void ScriptHost::Select(Args args, resp::ReplyWriter& reply) {
+  keyspace::Db db(ctx_.keyspace, db_, ctx_.db.access());
+  Context context{.args = args, .db = db, .keyspace = ctx_.keyspace, .reply = reply};
+  int index = 0;
+  if (!DbArg(context, args[1], &index)) return;
+  db_ = index;
+  reply.Ok();
+}
+
+void ScriptHost::Time(resp::ReplyWriter& reply) {
+  if (unix_us_ == 0) {
+    unix_us_ = ctx_.db.access().ToUnixMs(ctx_.db.display_ms()) * 1000;
+    if (options_.may_write) unix_us_ = ClaimUniqueTime(ctx_.keyspace.records(), unix_us_);
+  }
+  reply.Array(2);
+  reply.BulkInteger(unix_us_ / 1'000'000);
+  reply.BulkInteger(unix_us_ % 1'000'000);
+}
+
+std::optional<bool> ScriptHost::MayCall(Args args) {
+  const Command* const command = Find(&args);
+  if (command == nullptr || command->Is(kInternal) || !CommandTable::ArityOk(*command, args.size()))
+    return std::nullopt;
+  if (options_.user == nullptr) return true;
+  return !options_.user->permissions.Check(*command, args, db_);
+}
+
+void ScriptHost::Log(int level, std::string_view text) {
+  constexpr size_t kHeldLinesMax = 100;
+  log_.emplace_back(level, text);
+  if (options_.run == nullptr || log_.size() == kHeldLinesMax) WriteLog();
+}
+
+void ScriptHost::WriteLog() {
+  for (const auto& [level, text] : log_) {
+    if (level <= 1) {
+      KIWI_LOG(kDebug, "script: {}", text);
+    } else if (level == 2) {
+      KIWI_LOG(kInfo, "script: {}", text);
+    } else {
+      KIWI_LOG(kWarn, "script: {}", text);
+    }
+  }
+  log_.clear();
+}
+
+// --- ReceiverCounts ---
+
+namespace {
+
+// Longer arguments are assumed to be values, which are not worth matching against every pattern.
+constexpr size_t kChannelBytesMax = 1024;
+constexpr SubscriptionKind kPublishedKinds[] = {SubscriptionKind::kChannel,
+                                                SubscriptionKind::kShardChannel};
+// Starts the encoded counts, so that they are never empty while anybody subscribes.
+constexpr char kAnySubscribers = '+';
+
+}  // namespace
+
+std::string ReceiverCounts::Encode(const PubsubView& pubsub, Args channels) {
+  if (!pubsub.AnySubscribers()) return {};
+  std::string encoded(1, kAnySubscribers);
+  for (const std::string_view channel : channels) {
+    if (channel.size() > kChannelBytesMax) continue;
+    for (const SubscriptionKind kind : kPublishedKinds)
+      PutVarint(&encoded, pubsub.Receivers(kind, channel));
+  }
+  return encoded;
+}
+
+uint64_t ReceiverCounts::Find(SubscriptionKind kind, std::string_view channel) {
+  if (encoded_.empty()) return 0;
+  if (!std::exchange(decoded_, true)) Decode();
+  const auto found = counts_.find({kind, channel});
+  return found == counts_.end() ? 1 : found->second;
+}
+
+void ReceiverCounts::Decode() {
+  std::string_view in = encoded_.substr(1);
+  for (const std::string_view channel : channels_) {
+    if (channel.size() > kChannelBytesMax) continue;
+    for (const SubscriptionKind kind : kPublishedKinds) {
+      uint64_t count = 0;
+      if (!GetVarint(&in, &count)) return;
+      counts_.insert({{kind, channel}, count});
+    }
+  }
+}
+
+}  // namespace kiwi::commands

@@ -1,0 +1,355 @@
+#include "commands/shared_state.h"
+
+#include <algorithm>
+#include <optional>
+#include <set>
+#include <span>
+#include <tuple>
+#include <utility>
+
+#include "base/fields.h"
+#include "base/numbers.h"
+#include "commands/acl/rules.h"
+#include "commands/acl/users.h"
+#include "commands/core/args.h"
+#include "commands/core/redact.h"
+#include "commands/core/spec.h"
+#include "commands/scripting/function.h"
+#include "commands/types/effects.h"
+#include "keyspace/scripts.h"
+#include "keyspace/settings.h"
+#include "keyspace/slot_states.h"
+
+namespace kiwi::commands {
+namespace {
+
+using keyspace::Records;
+
+constexpr std::string_view kKeepUsersCommand = "_keep-users";
+constexpr std::string_view kAddUsers = "add";
+// The common prefix of the per-user records (acl::kUserRecords) and of the records about all users.
+constexpr std::string_view kAllUserRecords = "user";
+// A record with this prefix holds the version that created a user. It tells a shard that has missed some
+// versions whether the user was deleted and created again. Users from before version 1 have none.
+constexpr std::string_view kUserSinceRecords = "shard:user-since:";
+
+struct SharedUser {
+  std::string name;
+  std::string record;
+  uint64_t since = 0;
+
+  bool Valid() const {
+    acl::AclUserRules rules;
+    return acl::DecodeUser(record, &rules).ok();
+  }
+  static auto Fields(auto& u) { return std::tie(u.name, u.record, u.since); }
+  bool operator==(const SharedUser&) const = default;
+};
+
+struct SharedSetting {
+  std::string name;
+  int64_t value = 0;
+
+  static auto Fields(auto& s) { return std::tie(s.name, s.value); }
+  bool operator==(const SharedSetting&) const = default;
+};
+
+struct SharedState {
+  std::vector<SharedUser> users;       // Sorted by name.
+  std::vector<std::string> libraries;  // Source texts.
+  std::vector<SharedSetting> settings;
+
+  static auto Fields(auto& s) { return std::tie(s.users, s.libraries, s.settings); }
+  bool operator==(const SharedState&) const = default;
+};
+
+// The leading field of kShardRecord. Decoding skips the other fields, as an older build would.
+struct ShardRecordHead {
+  uint32_t id = 0;
+
+  static auto Fields(auto& h) { return std::tie(h.id); }
+};
+
+bool IsFirstShard(const Records& records) {
+  const Records::Text text = records.Find(kShardRecord);
+  return text != nullptr &&
+         kiwi::Decode<ShardRecordHead>(*text).value_or(ShardRecordHead()).id == 1;
+}
+
+// Returns 0 if there is no such record.
+uint64_t NumberInRecord(const Records& records, std::string_view name) {
+  uint64_t number = 0;
+  const Records::Text text = records.Find(name);
+  return text != nullptr && ParseUint64(*text, &number) ? number : 0;
+}
+
+std::string SinceRecord(std::string_view user) {
+  return std::string(kUserSinceRecords).append(user);
+}
+
+std::vector<SharedUser> CaptureUsers(const Records& records) {
+  std::vector<SharedUser> users;
+  records.ForEach(acl::kUserRecords, [&](std::string_view record, const Records::Text& text) {
+    const std::string_view name = record.substr(acl::kUserRecords.size());
+    users.push_back({std::string(name), *text, NumberInRecord(records, SinceRecord(name))});
+  });
+  return users;
+}
+
+// Returns null if there is no such user.
+const SharedUser* FindSharedUser(const std::vector<SharedUser>& users, const std::string& name) {
+  const auto user = std::ranges::lower_bound(users, name, {}, &SharedUser::name);
+  return user != users.end() && user->name == name ? &*user : nullptr;
+}
+
+SharedState CaptureSharedState(keyspace::Keyspace& keyspace) {
+  SharedState state;
+  state.users = CaptureUsers(keyspace.records());
+  for (const keyspace::LibraryRef& library : keyspace.scripts().Libraries())
+    state.libraries.push_back(library->text);
+  for (const keyspace::Setting& setting : keyspace::kSettings)
+    state.settings.push_back({std::string(setting.name), keyspace.Get(setting.value)});
+  return state;
+}
+
+// Stores the users and the version. Only users that differ are touched, so that the others keep their connections.
+void InstallUsers(Records& records, const std::vector<SharedUser>& users, uint64_t version) {
+  for (const SharedUser& present : CaptureUsers(records)) {
+    const SharedUser* const wanted = FindSharedUser(users, present.name);
+    if (wanted != nullptr && wanted->since == present.since) continue;
+    if (present.name != acl::kDefaultUser) acl::DeleteUser(records, present.name);
+    records.Remove(SinceRecord(present.name));
+  }
+  for (const SharedUser& user : users) {
+    const std::string name = std::string(acl::kUserRecords) + user.name;
+    const Records::Text present = records.Find(name);
+    if (present == nullptr || *present != user.record) records.Set(name, user.record);
+    if (user.since != 0) records.Set(SinceRecord(user.name), std::to_string(user.since));
+  }
+  records.Set(kSharedVersionRecord, std::to_string(version));
+}
+
+Status InstallSettings(keyspace::Keyspace& keyspace, const std::vector<SharedSetting>& settings) {
+  keyspace::KeyspaceOptions wanted = keyspace.options();
+  wanted.settled = true;
+  for (const auto& [name, value] : settings) {
+    if (const keyspace::Setting* const setting = keyspace::FindSetting(name))
+      wanted.*setting->value = value;
+  }
+  if (keyspace.ChangeSettings(wanted).ok()) return {};
+  // Retry with the current number of databases: lowering it fails while a dropped database has keys, and that must not
+  // keep the rest of the copy, such as a new password, from taking effect.
+  wanted.databases = keyspace.databases();
+  return keyspace.ChangeSettings(wanted);
+}
+
+void SharedCopy(Context& ctx) {
+  Records& records = ctx.keyspace.records();
+  uint64_t version = 0;
+  const std::optional<SharedState> state = kiwi::Decode<SharedState>(ctx.args[2]);
+  if (!ParseUint64(ctx.args[1], &version) || !state) return ctx.reply.Error(kSyntaxError);
+  if (version <= SharedVersion(records)) return ctx.reply.Ok();
+
+  // Compile the libraries and install the settings first, because only these steps can fail.
+  Result<std::vector<keyspace::LibraryRef>> libraries =
+      CompileLibraries(ctx.keyspace.scripts(), state->libraries);
+  const Status status =
+      libraries.ok() ? InstallSettings(ctx.keyspace, state->settings) : libraries.status();
+  if (status.ok()) {
+    ctx.keyspace.scripts().SetLibraries(std::move(*libraries));
+    InstallUsers(records, state->users, version);
+  }
+  ReplyShardStatus(ctx.reply, status);
+}
+
+Status KeepUsers(Records& records, Args args) {
+  Records kept;
+  KIWI_RETURN_IF_ERROR(kept.Load(args[2]));
+  const uint64_t own = SharedVersion(records);
+  const uint64_t newest = SharedVersion(kept);
+  if (own > newest) return {};
+  KIWI_RETURN_IF_ERROR(InstallEncodedUsers(records, args[2], args[1] == kAddUsers));
+  // Store one version less, so that this shard still accepts the full copy of `newest`, with functions and settings.
+  if (own < newest) records.Set(kSharedVersionRecord, std::to_string(newest - 1));
+  return {};
+}
+
+// --- changes by clients ---
+
+// Runs the handler of an internal write that changes users, functions or settings. The first shard raises
+// its version if the state changes, and any other shard refuses the write. The caller holds all stripes.
+template <Handler kChange>
+void Shared(Context& ctx) {
+  if (!ctx.keyspace.slots().sharded()) return kChange(ctx);
+  Records& records = ctx.keyspace.records();
+  if (!IsFirstShard(records))
+    return ctx.reply.Error("ERR only the first shard can change users, functions and settings");
+
+  // Raise the version only if the state differs afterwards, because cluster clients repeat a change on every node.
+  const SharedState before = CaptureSharedState(ctx.keyspace);
+  kChange(ctx);
+  const SharedState after = CaptureSharedState(ctx.keyspace);
+  if (after == before) return;
+
+  const std::string version = std::to_string(SharedVersion(records) + 1);
+  for (const SharedUser& user : before.users) {
+    if (FindSharedUser(after.users, user.name) == nullptr) records.Remove(SinceRecord(user.name));
+  }
+  for (const SharedUser& user : after.users) {
+    if (FindSharedUser(before.users, user.name) == nullptr)
+      records.Set(SinceRecord(user.name), version);
+  }
+  records.Set(kSharedVersionRecord, version);
+}
+
+void ChangeUsers(Context& ctx) {
+  acl::ApplyUsersCommand(ctx.keyspace.records(), ctx.args, ctx.reply);
+}
+
+void ChangeSettings(Context& ctx) {
+  keyspace::KeyspaceOptions wanted = ctx.keyspace.options();
+  wanted.settled = true;
+  if (ctx.args.size() % 2 == 0) return ctx.reply.Error(kSyntaxError);
+  for (size_t i = 1; i < ctx.args.size(); i += 2) {
+    const keyspace::Setting* const setting = keyspace::FindSetting(ctx.args[i]);
+    if (setting == nullptr) {
+      return ctx.reply.Error("ERR unknown setting '" + std::string(UpToNul(ctx.args[i])) + "'");
+    }
+    if (!IntArg(ctx, ctx.args[i + 1], &(wanted.*setting->value))) return;
+  }
+  const Status changed = ctx.keyspace.ChangeSettings(wanted);
+  if (!changed.ok()) return ctx.reply.Error("ERR " + std::string(changed.message()));
+  ctx.reply.Ok();
+}
+
+void FirstConfig(Context& ctx) {
+  if (ctx.keyspace.options().settled) return ctx.reply.Ok();
+  Shared<ChangeSettings>(ctx);
+}
+
+constexpr CommandSpec kSharedStateCommands[] = {
+    Spec(acl::kSetUserCommand, Shared<ChangeUsers>, -3, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the users' rules",
+          "Changes or creates an ACL user."}),
+    Spec(acl::kDeleteUsersCommand, Shared<ChangeUsers>, -2, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the users' rules", "Deletes ACL users."}),
+    Spec(acl::kReplaceUsersCommand, Shared<ChangeUsers>, -1, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the users' rules", "Replaces all ACL users."}),
+    Spec(acl::kFileUsersCommand, Shared<ChangeUsers>, -1, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the users' rules",
+          "Applies the ACL users of a node's configuration."}),
+    Spec(acl::kFirstUsersCommand, Shared<ChangeUsers>, -1, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the users' rules",
+          "Gives a new cluster the users of its first leader."}),
+    Spec(kConfigCommand, Shared<ChangeSettings>, -1, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the number of settings",
+          "Changes settings that are equal on all nodes."},
+         {.special = Special::kSettings}),
+    Spec(kFirstConfigCommand, FirstConfig, -1, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the number of settings",
+          "Gives a new cluster the settings of its first leader."}),
+    Spec(kFunctionCommand, Shared<ChangeFunctions>, -2, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the number of functions",
+          "Changes the libraries of a sharded cluster."},
+         {.group = Group::kScripting, .effect = effects::Functions}),
+    Spec(kSharedCopyCommand, SharedCopy, 3, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of all users and libraries",
+          "Gives a shard the users, functions and settings of the first shard."},
+         {.effect = effects::Functions, .redact = redact::AclUser}),
+    Spec(kKeepUsersCommand,
+         [](Context& c) { ReplyShardStatus(c.reply, KeepUsers(c.keyspace.records(), c.args)); }, 3,
+         kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of all users",
+          "Gives a recovered cluster the newest users that any node had."},
+         {.redact = redact::AclUser}),
+};
+
+}  // namespace
+
+void ReplyShardStatus(resp::ReplyWriter& reply, const Status& status) {
+  if (status.ok()) return reply.Ok();
+  const bool busy = status.code() == StatusCode::kBusy;
+  reply.Error((busy ? "TRYAGAIN " : "ERR ") + std::string(status.message()));
+}
+
+uint64_t SharedVersion(const Records& records) {
+  if (const uint64_t version = NumberInRecord(records, kSharedVersionRecord)) return version;
+  return IsFirstShard(records) ? 1 : 0;
+}
+
+std::string EncodeSharedState(keyspace::Keyspace& keyspace) {
+  return kiwi::Encode(CaptureSharedState(keyspace));
+}
+
+std::vector<std::string> MakeSharedCopyCommand(uint64_t version, std::string state) {
+  return {std::string(kSharedCopyCommand), std::to_string(version), std::move(state)};
+}
+
+std::vector<std::string> MakeFirstConfigCommand(const keyspace::KeyspaceOptions& wanted) {
+  const keyspace::KeyspaceOptions defaults;
+  std::vector<std::string> args = {std::string(kFirstConfigCommand)};
+  for (const keyspace::Setting& setting : keyspace::kSettings) {
+    if (defaults.*setting.value == wanted.*setting.value) continue;
+    args.emplace_back(setting.name);
+    args.push_back(std::to_string(wanted.*setting.value));
+  }
+  return args;
+}
+
+bool IsSharedChange(const std::vector<std::string>& args) {
+  static constexpr std::string_view kChanges[] = {acl::kSetUserCommand, acl::kDeleteUsersCommand,
+                                                  acl::kReplaceUsersCommand, kConfigCommand,
+                                                  kFunctionCommand};
+  return !args.empty() && std::ranges::count(kChanges, std::string_view(args[0])) != 0 &&
+         CommandTable::ArityOk(*CommandTable::Get().FindByName(args[0]), args.size());
+}
+
+std::string EncodeUsers(const Records& records) {
+  Records::Frozen users;
+  const auto add = [&users](std::string_view name, const Records::Text& text) {
+    users.emplace_back(name, text);
+  };
+  records.ForEach(kSharedVersionRecord, add);
+  records.ForEach(kAllUserRecords, add);
+  return Records::Encode(users);
+}
+
+Status InstallEncodedUsers(Records& records, std::string_view encoded, bool add) {
+  Records kept;
+  KIWI_RETURN_IF_ERROR(kept.Load(encoded));
+  const std::vector<SharedUser> users = CaptureUsers(kept);
+  if (!std::ranges::all_of(users, &SharedUser::Valid))
+    return {StatusCode::kCorruption, "the record of a user is malformed"};
+  for (const SharedUser& present : CaptureUsers(records)) {
+    if (!add && present.name != acl::kDefaultUser && FindSharedUser(users, present.name) == nullptr)
+      acl::DeleteUser(records, present.name);
+  }
+  const std::string default_record = std::string(acl::kUserRecords).append(acl::kDefaultUser);
+  for (const auto& [name, text] : kept.Freeze()) {
+    const bool lifts_password = add && name == default_record && records.Find(name) != nullptr &&
+                                *text == acl::EncodeUser(acl::OpenUser());
+    const bool known = name == kSharedVersionRecord || name.starts_with(kAllUserRecords);
+    if (known && !lifts_password && name != acl::kDeletedUsersRecord) records.Set(name, *text);
+  }
+  return {};
+}
+
+std::vector<std::string> MakeKeepUsersCommand(std::string encoded, bool add) {
+  return {std::string(kKeepUsersCommand), std::string(add ? kAddUsers : "replace"),
+          std::move(encoded)};
+}
+
+void CopySharedUsers(Records& records, Args args) {
+  if (args.size() != 3) return;
+  if (args[0] == kKeepUsersCommand) (void)KeepUsers(records, args);
+  uint64_t version = 0;
+  if (args[0] != kSharedCopyCommand || !ParseUint64(args[1], &version) ||
+      version <= SharedVersion(records))
+    return;
+  if (const auto state = kiwi::Decode<SharedState>(args[2]))
+    InstallUsers(records, state->users, version);
+}
+
+Family SharedStateCommands() { return {Group::kCluster, kSharedStateCommands}; }
+
+}  // namespace kiwi::commands

@@ -1,0 +1,193 @@
+#include "keyspace/rdb/format/file_reader.h"
+
+#include <algorithm>
+#include <limits>
+#include <utility>
+
+#include "base/hash.h"
+#include "base/numbers.h"
+#include "keyspace/rdb/format/value_parser.h"
+
+namespace kiwi::rdb {
+namespace {
+
+constexpr size_t kBufferBytes = size_t{64} << 10;
+constexpr std::string_view kFirstHeaderWithChecksum = "REDIS0005";
+
+// Skips a value and marks its entry as unsupported if the value belongs to a module.
+class Skipper final : public ValueVisitor {
+ public:
+  explicit Skipper(FileEntry* entry) : entry_(entry) {}
+
+  bool OnModule(const std::string& name) override {
+    entry_->unsupported = "data of the module " + name + ", which Kiwi does not have";
+    return true;
+  }
+
+ private:
+  FileEntry* const entry_;
+};
+
+}  // namespace
+
+FileReader::FileReader(Read read, size_t value_bytes_max)
+    : read_(std::move(read)),
+      value_bytes_max_(value_bytes_max),
+      buffer_(kBufferBytes, '\0'),
+      in_([this] { return Refill(); }) {}
+
+Result<bool> FileReader::Next(FileEntry* entry) {
+  *entry = {};
+  if (header_.empty() && !ReadHeader()) return in_.status();
+  for (uint8_t code = 0; in_.ReadFixed(&code);) {
+    const Opcode opcode{code};
+    const bool is_key = opcode < kFirstOpcode;
+    if (!(is_key ? ReadKey(TypeCode{code}, entry) : ReadRecord(opcode, entry))) break;
+    if (opcode == Opcode::kEnd) return false;
+    if (is_key || entry->kind != FileEntry::Kind::kKey) return true;
+  }
+  return in_.status();
+}
+
+bool FileReader::ReadHeader() {
+  if (!in_.ReadBytes(kFileHeaderBytes, &header_)) return false;
+  const std::string magic = header_.substr(0, header_.find_first_of("0123456789"));
+  return magic == kRedisMagic || magic == kValkeyMagic || in_.Fail("this is not an RDB file");
+}
+
+bool FileReader::ReadChecksum() {
+  if (header_ < kFirstHeaderWithChecksum) return true;
+  Account();
+  const uint64_t expected = checksum_;
+  uint64_t stored = 0;
+  if (!in_.ReadFixed(&stored)) return false;
+  // Redis stores 0 if rdbchecksum is off.
+  if (stored == 0 || stored == expected) return true;
+  return in_.Fail("the checksum is wrong, so something before it is damaged");
+}
+
+bool FileReader::ReadRecord(Opcode opcode, FileEntry* entry) {
+  uint64_t n = 0;
+  switch (opcode) {
+    case Opcode::kKeyMetaOrSlotImport:
+      return header_.starts_with(kValkeyMagic) ? SkipSlotImport() : SkipKeyMeta(entry);
+    case Opcode::kSlotInfo:
+      return in_.ReadLength(&n) && in_.ReadLength(&n) && in_.ReadLength(&n);
+    case Opcode::kFunction:
+      entry->kind = FileEntry::Kind::kLibrary;
+      return in_.ReadString(&entry->value);
+    case Opcode::kModuleAux:
+      entry->kind = FileEntry::Kind::kModuleData;
+      return SkipValue(TypeCode::kModule2, entry);
+    case Opcode::kIdle:
+      if (!in_.ReadLength(&n)) return false;
+      entry->idle_s =
+          static_cast<int64_t>(std::min<uint64_t>(n, std::numeric_limits<uint32_t>::max()));
+      return true;
+    case Opcode::kFrequency: {
+      uint8_t frequency = 0;
+      if (!in_.ReadFixed(&frequency)) return false;
+      entry->frequency = frequency;
+      return true;
+    }
+    case Opcode::kAux:
+      return ReadAux();
+    case Opcode::kResizeDb:
+      return in_.ReadLength(&n) && in_.ReadLength(&n);
+    case Opcode::kExpiresAtMs:
+      return in_.ReadFixed(&entry->expires_at_ms);
+    case Opcode::kExpiresAtS: {
+      int32_t seconds = 0;
+      if (!in_.ReadFixed(&seconds)) return false;
+      entry->expires_at_ms = int64_t{seconds} * 1000;
+      return true;
+    }
+    case Opcode::kSelectDb:
+      return in_.ReadLength(&db_);
+    case Opcode::kEnd:
+      return ReadChecksum();
+  }
+  return in_.Fail("unknown opcode " + std::to_string(static_cast<int>(opcode)) +
+                  " in a file of format " + header_);
+}
+
+bool FileReader::ReadAux() {
+  std::string name;
+  if (!in_.ReadString(&name)) return false;
+  if (name != "repl-stream-db") return in_.SkipString();
+  std::string value;
+  if (!in_.ReadString(&value)) return false;
+  // With -1, the stream begins with a SELECT.
+  if (!ParseUint64(value, &stream_db_)) stream_db_ = 0;
+  return true;
+}
+
+// Skips the metadata that modules have attached to the next key. Each item starts with a 4-byte class.
+bool FileReader::SkipKeyMeta(FileEntry* entry) {
+  entry->dropped = "keys arrive without the metadata that modules have attached to them";
+  uint64_t count = 0;
+  if (!in_.ReadLength(&count)) return false;
+  for (; count > 0; --count) {
+    if (!in_.ReadBytes(4, nullptr) || !SkipModuleParts(in_, "that has attached it")) return false;
+  }
+  return true;
+}
+
+// Skips the record of a slot migration in progress: a name and slot ranges.
+bool FileReader::SkipSlotImport() {
+  uint64_t count = 0;
+  if (!in_.SkipString() || !in_.ReadLength(&count)) return false;
+  for (uint64_t slot = 0; count > 0; --count) {
+    if (!in_.ReadLength(&slot) || !in_.ReadLength(&slot)) return false;
+  }
+  return true;
+}
+
+bool FileReader::ReadKey(TypeCode code, FileEntry* entry) {
+  entry->db = db_;
+  if (!in_.ReadString(&entry->key)) return false;
+  Account();
+  PutFixed(&entry->value, code);
+  value_ = &entry->value;
+  too_large_ = false;
+  const bool ok = SkipValue(code, entry);
+  Account();
+  value_ = nullptr;
+  if (too_large_) entry->unsupported = "a value larger than RESTORE takes";
+  if (!entry->unsupported.empty()) entry->value.clear();
+  return ok;
+}
+
+bool FileReader::SkipValue(TypeCode code, FileEntry* entry) {
+  const Layout* const layout = FindLayout(code);
+  if (layout == nullptr) {
+    return in_.Fail("unknown type " + std::to_string(static_cast<int>(code)) +
+                    " of a value, in a file of format " + header_);
+  }
+  if (layout->kind == ValueKind::kArray) entry->unsupported = "an array, which Kiwi does not have";
+  Skipper skipper(entry);
+  return ParseValue(*layout, in_, skipper);
+}
+
+Result<std::string_view> FileReader::Refill() {
+  Account();
+  KIWI_ASSIGN_OR_RETURN(const size_t size, read_(buffer_.data(), buffer_.size()));
+  unaccounted_ = {buffer_.data(), size};
+  return unaccounted_;
+}
+
+void FileReader::Account() {
+  const std::string_view taken = unaccounted_.substr(0, unaccounted_.size() - in_.rest().size());
+  unaccounted_ = in_.rest();
+  checksum_ = Crc64Jones(taken, checksum_);
+  if (value_ == nullptr || too_large_) return;
+  too_large_ = value_->size() + taken.size() > value_bytes_max_;
+  if (too_large_) {
+    value_->clear();
+    value_->shrink_to_fit();
+  } else {
+    value_->append(taken);
+  }
+}
+
+}  // namespace kiwi::rdb

@@ -1,0 +1,139 @@
+// A small HTTP server for metrics. It has fixed paths, accepts only GET and HEAD, and runs on its own
+// thread, which never waits for a single client.
+//
+// The cost of a hostile client is bounded. A request of more than 8 KiB, or a timeout, closes the
+// connection. Each connection carries one request, and no file is ever read from the disk. Requests
+// beyond the rate limit get 429 without any work. The rules of base/strangers.h delay the answers to
+// guessed credentials, and choose the connection to close when a new one arrives, so slow clients
+// cannot lock out a fast one.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/status.h"
+#include "base/strangers.h"
+
+namespace kiwi::monitoring {
+
+// --- access ---
+
+// A request must carry "Bearer <token>" in its Authorization header, or "Basic …" with the user and a
+// password. Either is enough if both are set. If neither is set, every request is accepted.
+// A browser cannot send a bearer token, so a token also counts as the password of any user.
+struct Credentials {
+  std::string user;
+  std::vector<std::string> passwords = {};  // Any of them is accepted.
+  std::vector<std::string> tokens = {};
+  bool empty() const { return passwords.empty() && tokens.empty(); }
+};
+
+// `header` is the value of the Authorization header, or empty. Secrets are compared in constant time.
+bool Authorized(const Credentials& credentials, std::string_view header);
+
+// Returns false only for addresses that no other machine can reach: 127.0.0.0/8 and ::1.
+bool ReachableFromOutside(std::string_view numeric_address);
+
+// A token bucket that holds one second's worth of tokens. The class is not thread-safe.
+class RateLimit {
+ public:
+  explicit RateLimit(int64_t per_second) : per_second_(per_second) {}
+  void SetRate(int64_t per_second) { per_second_ = per_second; }
+  // Takes a token, or returns false if there is none. `now_ns` must be monotonic.
+  bool Take(int64_t now_ns);
+
+ private:
+  int64_t per_second_;  // 0 for no limit.
+  bool begun_ = false;
+  int64_t filled_at_ns_ = 0;
+  double tokens_ = 0;
+};
+
+// --- the endpoint ---
+
+struct HttpOptions {
+  std::string bind = "127.0.0.1";    // A numeric IPv4 or IPv6 address.
+  int port = 0;                      // 0 picks a free port.
+  Credentials credentials;           // Required if other machines can reach `bind`.
+  int64_t requests_per_second = 50;  // Limits authorized requests. 0 for no limit.
+  bool behind_gateway = false;       // A TLS gateway listens instead, and calls AddClient.
+  int connections_max = 32;
+  int timeout_s = 2;  // Closes a connection that is idle for this long.
+};
+
+// Returns kConfig if the address is malformed, or if other machines could reach it without credentials.
+Status CheckBind(const HttpOptions& options);
+
+struct HttpAnswer {
+  int status = 200;
+  std::string content_type = "text/plain; charset=utf-8";
+  std::string body;
+};
+
+// Counts the requests by their answer.
+struct HttpStats {
+  uint64_t answered = 0;
+  uint64_t unauthorized = 0;  // 401
+  uint64_t limited = 0;       // 429
+  uint64_t refused = 0;       // 404 and 405
+};
+
+// The client on whose behalf a gateway forwards bytes.
+struct GatewayClient {
+  explicit GatewayClient(PeerSource from) : source(from) {}
+  const PeerSource source;
+  std::atomic<Evictable::Stage> stage{Evictable::Stage::kSilent};
+};
+
+// The class is thread-safe, except for Start and Stop.
+class HttpEndpoint {
+ public:
+  enum class Audience : uint8_t {
+    kTools,
+    // Browsers have a rate limit of their own, so that open pages cannot make a scrape fail.
+    kBrowsers,
+    // For health probes: needs no credentials and has no rate limit, so that other clients cannot make a probe
+    // fail. Its answer must be cheap and must tell no secret.
+    kAnybody,
+  };
+
+  struct Route {
+    std::string path;                    // "/metrics"
+    std::function<HttpAnswer()> answer;  // The endpoint's thread calls it.
+    Audience audience = Audience::kTools;
+  };
+
+  // The clock must outlive the endpoint.
+  HttpEndpoint(HttpOptions options, std::vector<Route> routes, Clock* clock);
+  ~HttpEndpoint();  // Calls Stop.
+  HttpEndpoint(const HttpEndpoint&) = delete;
+  HttpEndpoint& operator=(const HttpEndpoint&) = delete;
+
+  // Returns the errors of CheckBind, or kNetwork if it cannot listen on the address.
+  Status Start();
+  void Stop();  // Waits for the request in progress. Further calls do nothing.
+  int port() const;
+
+  // Takes ownership of a connected unix socket, and serves it. The endpoint must be running.
+  void AddClient(int fd, std::shared_ptr<const GatewayClient> client);
+  void SetRate(int64_t requests_per_second);
+  // Returns kConfig, and changes nothing, if Start would refuse the credentials.
+  Status SetCredentials(Credentials credentials);
+  HttpStats stats() const;
+
+ private:
+  struct Impl;
+  std::unique_ptr<Impl> impl_;
+};
+
+// Returns the routes of the status page: "/", the files of the folder `page` and Chart.js, which the build
+// embeds in the program, and the path at which the page polls `scrape` for all of its figures.
+std::vector<HttpEndpoint::Route> StatusPageRoutes(std::function<HttpAnswer()> scrape);
+
+}  // namespace kiwi::monitoring

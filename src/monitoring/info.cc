@@ -1,0 +1,46 @@
+// INFO chooses the sections. The features supply their fields (base/metrics/report.h).
+
+#include "base/metrics/report.h"
+#include "commands/core/args.h"
+#include "commands/core/server_view.h"
+#include "commands/core/session_view.h"
+#include "commands/core/spec.h"
+
+namespace kiwi::commands {
+namespace {
+
+constexpr metrics::Sections kNamedSections = metrics::kInfoSections & ~metrics::kInfoSentinel;
+constexpr metrics::Sections kAllSections = kNamedSections & ~metrics::kInfoHistory;
+constexpr metrics::Sections kDefaultSections =
+    kAllSections & ~(metrics::kInfoTls | metrics::kInfoCommands | metrics::kInfoLatencies);
+
+// Ignores unknown names, as Redis does.
+metrics::Sections SelectSections(Args names) {
+  if (names.empty()) return kDefaultSections;
+  metrics::Sections sections = 0;
+  for (const std::string_view name : names) {
+    if (EqualsIgnoreCase(name, "default")) sections |= kDefaultSections;
+    if (EqualsIgnoreCase(name, "all") || EqualsIgnoreCase(name, "everything"))
+      sections |= kAllSections;
+    sections |= metrics::InfoSectionNamed(name) & kNamedSections;
+  }
+  return sections;
+}
+
+void Info(Context& ctx) {
+  const metrics::Sections sections = SelectSections(ctx.args.subspan(1));
+  ctx.reply.Verbatim(ctx.server->statistics->Collect(sections, UsesTls(ctx.session)).InfoText());
+}
+
+constexpr CommandSpec kInfoCommands[] = {
+    Spec("info", Info, -1, kLoading | kStale, kNoKeys,
+         {"[section...]", "1.0.0", "O(1)", "Answers the server's figures as text."},
+         {.categories = kCatDangerous,
+          .tips = "nondeterministic_output request_policy:all_shards response_policy:special"}),
+};
+
+}  // namespace
+
+Family InfoCommands() { return {Group::kServer, kInfoCommands}; }
+
+}  // namespace kiwi::commands

@@ -1,0 +1,92 @@
+// The latency monitor of LATENCY, and the stall watch that feeds it.
+// https://redis.io/docs/management/optimization/latency-monitor
+//
+// The monitor keeps a short history of each event that took longer than a threshold. The events are
+// "command" and "fast-command" (command_log.h), and the waits of writes for the disk or the peers.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <map>
+#include <span>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/log.h"
+#include "base/mutex.h"
+#include "raft/node/node.h"
+
+namespace kiwi::monitoring {
+
+struct LatencySample {
+  int64_t unix_s = 0;
+  int64_t latency_ms = 0;
+};
+
+struct LatencyEvent {
+  std::string name;
+  std::vector<LatencySample> samples;  // Oldest first.
+  // The maximum, total and count cover every occurrence, including those whose samples were dropped.
+  int64_t all_time_max_ms = 0;
+  int64_t total_ms = 0;
+  int64_t count = 0;
+};
+
+// The class is thread-safe.
+class LatencyMonitor {
+ public:
+  static constexpr size_t kHistoryMax = 160;  // Samples of each event.
+  static constexpr size_t kEventsMax = 64;    // Further events are ignored.
+
+  void SetThresholdMs(int64_t ms) { threshold_ms_.store(ms, std::memory_order_relaxed); }
+  int64_t threshold_ms() const { return threshold_ms_.load(std::memory_order_relaxed); }
+
+  // Returns true if the duration reaches the threshold. Takes no lock.
+  bool Wants(int64_t duration_ns) const {
+    const int64_t threshold = threshold_ms();
+    return threshold > 0 && duration_ns >= threshold * 1'000'000;
+  }
+  // Keeps the longest duration of each event in each second.
+  void Record(std::string_view event, int64_t duration_ns, int64_t unix_s);
+
+  // Returns the events, ordered by name.
+  std::vector<LatencyEvent> Events() const;
+  // Removes the named events, or all if none is named, and returns how many it removed.
+  size_t Reset(std::span<const std::string_view> events);
+
+ private:
+  std::atomic<int64_t> threshold_ms_{0};
+  mutable Mutex mu_;
+  std::map<std::string, LatencyEvent, std::less<>> events_ KIWI_GUARDED_BY(mu_);
+};
+
+// Notices when writes wait for a slow disk, for slow members or for a checkpoint, and reports that to
+// the latency monitor and the log. The class is not thread-safe.
+class StallWatch {
+ public:
+  // The pointers must outlive the watch. `has_peers` is true if commits may depend on other nodes.
+  StallWatch(raft::Node* node, LatencyMonitor* latency, std::string log_dir, bool has_peers)
+      : node_(node), latency_(latency), log_dir_(std::move(log_dir)), has_peers_(has_peers) {}
+
+  // Call this several times a second.
+  void Tick(int64_t unix_s);
+
+ private:
+  void WatchDisk(int64_t write_ns);
+  void WatchQueue();
+
+  raft::Node* const node_;
+  LatencyMonitor* const latency_;
+  const std::string log_dir_;
+  const bool has_peers_;
+  int64_t slowest_ns_ = 0;  // The slowest write of the log since the last warning.
+  LogLimiter slow_warnings_{60'000};
+  LogLimiter stall_warnings_{5'000};  // Separate, so that slow writes cannot hide a stall.
+  std::string_view queue_cause_;      // Empty unless writes waited at the last tick.
+  int64_t queue_since_ns_ = 0;        // When that cause began.
+  LogLimiter queue_warnings_{5'000};
+};
+
+}  // namespace kiwi::monitoring

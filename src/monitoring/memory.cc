@@ -1,0 +1,232 @@
+// MEMORY, and the statistics of the memory of the process.
+
+#include <algorithm>
+#include <string>
+#include <utility>
+
+#include "base/process.h"
+#include "commands/core/args.h"
+#include "commands/core/budget.h"
+#include "commands/core/server_view.h"
+#include "commands/core/spec.h"
+#include "commands/scripting/lua/interpreter.h"
+#include "monitoring/services.h"
+#include "request/memory/usage.h"
+
+namespace kiwi::monitoring {
+
+uint64_t MemoryMonitor::RecordPeak(uint64_t used_bytes) {
+  uint64_t peak = peak_bytes_.load();
+  while (used_bytes > peak && !peak_bytes_.compare_exchange_weak(peak, used_bytes)) {
+  }
+  return std::max(peak, used_bytes);
+}
+
+void MemoryMonitor::AddStats(metrics::Report& out) {
+  const metrics::Rows rows(out, metrics::kInfoMemory | metrics::kPageRuntime);
+  if (!rows) return;
+  const memory::AllocatorStats allocator = memory::ReadAllocator();
+  const uint64_t used = allocator.allocated;
+  const uint64_t resident = memory::ResidentBytes();
+  const uint64_t dataset = keyspace_.memory_bytes();
+  rows.Gauges({"kiwi_memory_bytes",
+               "Memory allocated by the program, resident in RAM, and used by the keyspace."},
+              [&](metrics::Samples& samples) {
+                samples.Add({{"kind", "allocated"}}, used);
+                samples.Add({{"kind", "resident"}}, resident);
+                samples.Add({{"kind", "keyspace"}}, dataset);
+              });
+  rows.Gauges(
+      {"kiwi_memory_limit_bytes",
+       "Memory that the process may use: the machine's, or the limit of its container or service."},
+      [](metrics::Samples& samples) {
+        samples.Add(
+            {}, std::min(memory::PhysicalBytes(), memory::CgroupLimitBytes().value_or(UINT64_MAX)));
+      });
+  if (!rows.in_info()) return;
+
+  const uint64_t peak = RecordPeak(used);
+  const uint64_t overhead = used - std::min(used, dataset);
+  uint64_t unset = 0;
+  startup_bytes_.compare_exchange_strong(unset, overhead);
+  const uint64_t startup = startup_bytes_.load();
+  rows.Bytes("used_memory", used);
+  rows.Bytes("used_memory_rss", resident);
+  rows.Bytes("used_memory_peak", peak);
+  rows.Field("used_memory_peak_perc", metrics::Value::Percent(used, peak));
+  rows.Field("used_memory_overhead", overhead);
+  rows.Field("used_memory_startup", startup);
+  rows.Field("used_memory_dataset", dataset);
+  rows.Field("used_memory_dataset_perc",
+             metrics::Value::Percent(dataset, used > startup ? used - startup : used));
+  rows.Field("allocator_allocated", used);
+  rows.Field("allocator_active", allocator.active);
+  rows.Field("allocator_resident", allocator.resident);
+  rows.Bytes("total_system_memory", memory::PhysicalBytes());
+  const uint64_t lua = lua::InterpreterBytes();
+  rows.Bytes("used_memory_lua", lua);
+  rows.Bytes("used_memory_vm_total", lua);
+  rows.Field("used_memory_vm_eval", lua);
+  const auto compare = [&rows](const std::string& name, uint64_t outer, uint64_t inner) {
+    rows.Field(name + "_ratio", metrics::Ratio(outer, inner));
+    rows.Field(name + "_bytes", static_cast<int64_t>(outer) - static_cast<int64_t>(inner));
+  };
+  compare("allocator_frag", allocator.active, used);
+  compare("allocator_rss", allocator.resident, allocator.active);
+  compare("rss_overhead", resident, allocator.resident);
+  compare("mem_fragmentation", resident, used);
+  rows.Field("mem_allocator", allocator.name);
+  rows.Zeros({"used_memory_vm_functions", "used_memory_scripts_eval", "used_memory_functions",
+              "mem_not_counted_for_evict", "mem_cluster_links", "mem_aof_buffer"});
+}
+
+}  // namespace kiwi::monitoring
+
+// --- MEMORY ---
+
+namespace kiwi::commands {
+namespace {
+
+// Each value knows its exact size, so SAMPLES is checked and then ignored.
+void Usage(Context& ctx) {
+  ArgParser parser(ctx.args, 3);
+  while (parser.More()) parser.Require(parser.Eat("samples", 1) && parser.Int() >= 0);
+  if (!parser.Check(ctx)) return;
+  const keyspace::Object* object = ctx.db.FindNoTouch(ctx.args[2]);
+  if (object == nullptr) return ctx.reply.Null();
+  ctx.reply.Integer(static_cast<int64_t>(object->memory_bytes()));
+}
+
+// The names in MEMORY STATS, and the fields of INFO that they show.
+constexpr std::pair<std::string_view, std::string_view> kMemoryStats[] = {
+    {"peak.allocated", "used_memory_peak"},
+    {"total.allocated", "used_memory"},
+    {"startup.allocated", "used_memory_startup"},
+    {"replication.backlog", "mem_replication_backlog"},
+    {"clients.slaves", "mem_clients_slaves"},
+    {"clients.normal", "mem_clients_normal"},
+    {"cluster.links", "mem_cluster_links"},
+    {"aof.buffer", "mem_aof_buffer"},
+    {"lua.caches", "used_memory_scripts_eval"},
+    {"functions.caches", "used_memory_functions"},
+    {"raft.log", "used_memory_raft_log"},
+    {"backends", "used_memory_backends"},
+    {"overhead.total", "used_memory_overhead"},
+    {"dataset.bytes", "used_memory_dataset"},
+    {"dataset.percentage", "used_memory_dataset_perc"},
+    {"peak.percentage", "used_memory_peak_perc"},
+    {"allocator.allocated", "allocator_allocated"},
+    {"allocator.active", "allocator_active"},
+    {"allocator.resident", "allocator_resident"},
+    {"allocator-fragmentation.ratio", "allocator_frag_ratio"},
+    {"allocator-fragmentation.bytes", "allocator_frag_bytes"},
+    {"allocator-rss.ratio", "allocator_rss_ratio"},
+    {"allocator-rss.bytes", "allocator_rss_bytes"},
+    {"rss-overhead.ratio", "rss_overhead_ratio"},
+    {"rss-overhead.bytes", "rss_overhead_bytes"},
+    {"fragmentation", "mem_fragmentation_ratio"},
+    {"fragmentation.bytes", "mem_fragmentation_bytes"},
+};
+
+void MemoryStats(Context& ctx) {
+  const metrics::Report report = ctx.server->statistics->Collect(metrics::kInfoMemory);
+  int64_t keys = 0;
+  for (int i = 0; i < ctx.keyspace.databases(); ++i) {
+    ctx.server->keyspace->Read(i, keyspace::StripeSet::All(), [&keys](keyspace::Db& db) {
+      keys += static_cast<int64_t>(db.size());
+    });
+  }
+  ctx.reply.Map(std::size(kMemoryStats) + 2);
+  for (const auto& [name, field] : kMemoryStats) {
+    const metrics::Value& value = report.Get(metrics::kInfoMemory, field);
+    if (name == "dataset.bytes") {  // Redis lists the key statistics just before it.
+      ctx.reply.Bulk("keys.count");
+      ctx.reply.Integer(keys);
+      ctx.reply.Bulk("keys.bytes-per-key");
+      ctx.reply.Integer(keys == 0 ? 0 : value.integer() / keys);
+    }
+    ctx.reply.Bulk(name);
+    value.type() == metrics::Value::Type::kInteger ? ctx.reply.Integer(value.integer())
+                                                   : ctx.reply.Double(value.number());
+  }
+}
+
+void MemoryDoctor(Context& ctx) {
+  constexpr double kUsedBytesMin = 5 << 20;
+  constexpr double kHighRatio = 1.4;
+  constexpr double kFragmentedBytesMin = 10 << 20;
+  const metrics::Report report = ctx.server->statistics->Collect(metrics::kInfoMemory);
+  const auto number = [&report](std::string_view field) {
+    return report.Get(metrics::kInfoMemory, field).number();
+  };
+  const auto human = [&number](std::string_view field) {
+    return metrics::HumanBytes(static_cast<uint64_t>(number(field)));
+  };
+  const double used = number("used_memory");
+  if (used < kUsedBytesMin) {
+    return ctx.reply.Verbatim(
+        "The server holds too little data for a diagnosis: " + human("used_memory") + ".\n");
+  }
+  std::string text;
+  if (number("used_memory_peak") > 1.5 * used) {
+    text += "* The peak was " + human("used_memory_peak") + ", now it is " + human("used_memory") +
+            ": the allocator may keep what was freed. MEMORY PURGE asks it to give it back.\n";
+  }
+  if (number("allocator_frag_ratio") > kHighRatio &&
+      number("allocator_frag_bytes") > kFragmentedBytesMin) {
+    text += "* Fragmentation inside the allocator is high: " + human("allocator_active") +
+            " in pages for " + human("allocator_allocated") + " of data.\n";
+  }
+  if (number("rss_overhead_ratio") > kHighRatio) {
+    text += "* Much of the process's memory is outside of the allocator: " +
+            human("rss_overhead_bytes") + ".\n";
+  }
+  if (number("maxmemory") != 0 && used > 0.9 * number("maxmemory")) {
+    text += "* Over 90 % of maxmemory is in use: writes will be refused soon.\n";
+  }
+  ctx.reply.Verbatim(text.empty() ? "Nothing is wrong with the memory of this server.\n" : text);
+}
+
+void MallocStats(Context& ctx) {
+  const std::string report = memory::ReadAllocatorReport();
+  ctx.reply.Verbatim(report.empty() ? "The allocator has no report.\n" : report);
+}
+
+void Purge(Context& ctx) {
+  ReleaseFreeMemory();
+  ctx.reply.Ok();
+}
+
+constexpr std::string_view kMemoryTips =
+    "nondeterministic_output request_policy:all_shards response_policy:special";
+
+constexpr CommandSpec kMemorySubcommands[] = {
+    Spec("doctor", MemoryDoctor, 2, 0, kNoKeys,
+         {"", "4.0.0", "O(1)", "Says in words what is wrong with the server's memory."},
+         {.tips = kMemoryTips}),
+    Help("4.0.0"),
+    Spec("malloc-stats", MallocStats, 2, kLoading, kNoKeys,
+         {"", "4.0.0", "Depends on how much memory is allocated, could be slow",
+          "Answers the allocator's own report."},
+         {.tips = kMemoryTips}),
+    Spec("purge", Purge, 2, kLoading, kNoKeys,
+         {"", "4.0.0", "Depends on how much memory is allocated, could be slow",
+          "Asks the allocator to give back what is free."},
+         {.tips = "request_policy:all_shards response_policy:all_succeeded"}),
+    Spec("stats", MemoryStats, 2, 0, kNoKeys,
+         {"", "4.0.0", "O(1)", "Answers the memory figures of the server."}, {.tips = kMemoryTips}),
+    Spec("usage", Usage, -3, kReadOnly, SubcommandKey(kKeyRO),
+         {"key [SAMPLES count]", "4.0.0", "O(1)",
+          "Answers the bytes that a key takes with its value."},
+         {.determinism = Determinism::kNever, .cost = NoCost}),
+};
+
+constexpr CommandSpec kMemoryCommands[] = {
+    Container("memory", kMemorySubcommands, "4.0.0", "Shows what takes memory."),
+};
+
+}  // namespace
+
+Family MemoryCommands() { return {Group::kServer, kMemoryCommands}; }
+
+}  // namespace kiwi::commands

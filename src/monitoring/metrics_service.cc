@@ -1,0 +1,321 @@
+#include "monitoring/metrics_service.h"
+
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <chrono>
+#include <functional>
+#include <string>
+#include <tuple>
+#include <utility>
+#include <vector>
+
+#include "net/connection.h"
+#include "net/handshaker.h"
+#include "net/listener.h"
+#include "net/loop.h"
+
+namespace kiwi::monitoring {
+
+// --- HttpsGateway ---
+
+// Terminates TLS for the metrics endpoint, on its own threads. Debian builds libmicrohttpd with GnuTLS,
+// which would not follow this server's TLS options. One thread starts and destroys the gateway.
+class HttpsGateway {
+ public:
+  // Listens at the address in `options`. The store and the endpoint must outlive the gateway.
+  HttpsGateway(const HttpOptions& options, tls::ClientAuth auth, const tls::Store* store,
+               HttpEndpoint* endpoint);
+  // Closes all connections.
+  ~HttpsGateway();
+
+  Status Start();
+
+ private:
+  void OnAccept(int fd);
+  // Connects a client with the endpoint through a pair of local sockets.
+  void Serve(const net::Socket& client);
+
+  const int64_t timeout_ms_;
+  const tls::ClientAuth auth_;
+  const tls::Store* const store_;
+  HttpEndpoint* const endpoint_;
+  net::Loop loop_;
+  net::Handshaker handshaker_;
+  net::Listener listener_;
+};
+
+namespace {
+
+// Copies bytes between a client and the endpoint. It deletes itself when both have closed.
+class HttpBridge final : public net::Connection::Handler {
+ public:
+  HttpBridge(net::Connection* client, net::Connection* endpoint,
+             std::shared_ptr<GatewayClient> shared)
+      : client_(client), endpoint_(endpoint), shared_(std::move(shared)) {
+    client->SetHandler(this);
+    endpoint->SetHandler(this);
+  }
+
+  void OnInput(net::Connection& from) override {
+    constexpr size_t kRequestBytesMax = 64 << 10;
+    const std::string_view bytes = from.input().data();
+    if (&from == client_) request_bytes_ += bytes.size();
+    shared_->stage = Evictable::Stage::kTalking;
+    if (request_bytes_ > kRequestBytesMax) {
+      return from.Close({StatusCode::kNetwork, "the request is too long"});
+    }
+    if (net::Connection* const to = Other(from)) to->Write(bytes);
+    from.input().Consume(bytes.size());
+  }
+  void OnDrained(net::Connection&) override {}
+  // A client that has closed its side still gets the answer.
+  void OnEndOfInput(net::Connection& connection) override {
+    if (&connection == endpoint_) Handler::OnEndOfInput(connection);
+  }
+  void OnClosed(net::Connection& connection, const Status&) override {
+    net::Connection* const other = Other(connection);
+    (&connection == client_ ? client_ : endpoint_) = nullptr;
+    if (other != nullptr) return other->CloseAfterFlush();
+    const std::unique_ptr<HttpBridge> self(this);
+  }
+
+ private:
+  net::Connection* Other(const net::Connection& one) const {
+    return &one == client_ ? endpoint_ : client_;
+  }
+
+  net::Connection* client_;
+  net::Connection* endpoint_;
+  const std::shared_ptr<GatewayClient> shared_;
+  size_t request_bytes_ = 0;
+};
+
+}  // namespace
+
+HttpsGateway::HttpsGateway(const HttpOptions& options, tls::ClientAuth auth,
+                           const tls::Store* store, HttpEndpoint* endpoint)
+    : timeout_ms_(options.timeout_s * 1000),
+      auth_(auth),
+      store_(store),
+      endpoint_(endpoint),
+      loop_({.name = "kiwi-https", .close_linger_ms = timeout_ms_}),
+      handshaker_("kiwi-https-tls", static_cast<size_t>(options.connections_max)),
+      listener_(
+          &loop_, {.bind = {options.bind}, .port = options.port, .unix_socket = {}},
+          [this](int fd) { OnAccept(fd); }, [this] { return handshaker_.has_room(); }) {}
+
+HttpsGateway::~HttpsGateway() {
+  listener_.Close();
+  handshaker_.Stop();
+  loop_.Stop();
+}
+
+Status HttpsGateway::Start() {
+  KIWI_RETURN_IF_ERROR(listener_.Start().WithContext("cannot serve metrics"));
+  return loop_.Start();
+}
+
+void HttpsGateway::OnAccept(int fd) {
+  handshaker_.Begin(
+      {.fd = fd, .context = store_->current()->context, .auth = auth_, .timeout_ms = timeout_ms_},
+      [this](const Result<net::Socket>& socket) {
+        if (!socket.ok()) return;
+        if (!loop_.PostFunction([this, client = *socket] { Serve(client); })) ::close(socket->fd);
+      });
+}
+
+void HttpsGateway::Serve(const net::Socket& socket) {
+  net::Connection* const client = net::AdoptDescriptor(loop_, socket.fd, socket.tls);
+  if (client == nullptr) return;
+  const auto shared = std::make_shared<GatewayClient>(SourceOf(socket.fd));
+  net::Connection* endpoint = nullptr;
+  if (int ends[2];
+      ::socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, ends) == 0) {
+    endpoint_->AddClient(ends[0], shared);
+    endpoint = net::AdoptDescriptor(loop_, ends[1]);
+  }
+  if (endpoint == nullptr) return client->Close({StatusCode::kBusy, "no descriptors are free"});
+  std::ignore = std::make_unique<HttpBridge>(client, endpoint, shared).release();
+}
+
+// --- MetricsService ---
+
+namespace {
+
+using HttpAnswer;
+
+size_t SamplesFor(int64_t interval_ms, int64_t retention_s) {
+  return static_cast<size_t>(std::max<int64_t>(1, retention_s * 1000 / interval_ms));
+}
+
+// Returns the routes /livez and /readyz, which anybody may request (docs/decisions/069).
+std::vector<HttpEndpoint::Route> ProbeRoutes(std::function<bool()> ready) {
+  const auto readiness = [ready = std::move(ready)] {
+    return ready() ? HttpAnswer{.body = "ok\n"} : HttpAnswer{.status = 503, .body = "not ready\n"};
+  };
+  constexpr auto kAnybody = HttpEndpoint::Audience::kAnybody;
+  return {{"/livez", [] { return HttpAnswer{.body = "ok\n"}; }, kAnybody},
+          {"/readyz", readiness, kAnybody}};
+}
+
+}  // namespace
+
+Status CheckMetrics(const MetricsOptions& options) {
+  return options.http.port == 0 ? Status() : CheckBind(options.http);
+}
+
+MetricsService::MetricsService(const MetricsOptions& options, const Sources& sources,
+                               const metrics::Registry* registry)
+    : options_(options),
+      sources_(sources),
+      clock_(sources.local.clock),
+      interval_ms_(options.interval_ms) {
+  history_.SetSize(SamplesFor(options.interval_ms, options.retention_s));
+  if (options.http.port == 0) return;
+  const auto scrape = [registry](metrics::Sections pages) -> std::function<HttpAnswer()> {
+    return [registry, pages] {
+      return HttpAnswer{.content_type = "text/plain; version=0.0.4; charset=utf-8",
+                        .body = registry->Collect(pages).MetricsText()};
+    };
+  };
+  constexpr metrics::Sections kAllPages =
+      metrics::kPageRuntime | metrics::kPageRaft | metrics::kPageStorage | metrics::kPageShard;
+  std::vector<HttpEndpoint::Route> routes = {{"/metrics", scrape(kAllPages)},
+                                             {"/metrics/runtime", scrape(metrics::kPageRuntime)},
+                                             {"/metrics/raft", scrape(metrics::kPageRaft)},
+                                             {"/metrics/storage", scrape(metrics::kPageStorage)},
+                                             {"/metrics/shard", scrape(metrics::kPageShard)},
+                                             {"/health", [this] { return Health(); }}};
+  for (auto& probe : ProbeRoutes([this] { return sources_.health->IsReady(); })) {
+    routes.push_back(std::move(probe));
+  }
+  for (auto& file : StatusPageRoutes(scrape(kAllPages | metrics::kPageOverview))) {
+    routes.push_back(std::move(file));
+  }
+  http_ = std::make_unique<HttpEndpoint>(options.http, std::move(routes), clock_);
+}
+
+MetricsService::~MetricsService() { Stop(); }
+
+Status MetricsService::Start() {
+  if (http_ != nullptr) KIWI_RETURN_IF_ERROR(http_->Start());
+  if (http_ != nullptr && options_.http.behind_gateway) {
+    https_ = std::make_unique<HttpsGateway>(options_.http, options_.client_auth, sources_.tls,
+                                            http_.get());
+    KIWI_RETURN_IF_ERROR(https_->Start());
+  }
+  return thread_.StartLoop("kiwi-metrics", [this] {
+    while (thread_.Sleep(std::chrono::nanoseconds(NsUntilSample()))) {
+      if (NsUntilSample() <= 0) Sample();
+    }
+  });
+}
+
+void MetricsService::Stop() {
+  thread_.Stop();
+  https_.reset();
+  if (http_ != nullptr) http_->Stop();
+}
+
+void MetricsService::SetHistory(int64_t interval_ms, int64_t retention_s) {
+  history_.SetSize(SamplesFor(interval_ms, retention_s));
+  interval_ms_ = interval_ms;
+  thread_.Wake();
+}
+
+void MetricsService::SetRate(int64_t requests_per_second) {
+  if (http_ != nullptr) http_->SetRate(requests_per_second);
+}
+
+Status MetricsService::SetCredentials(Credentials credentials) {
+  return http_ != nullptr ? http_->SetCredentials(std::move(credentials)) : Status();
+}
+
+HttpAnswer MetricsService::Health() const {
+  const std::string fault = sources_.health->FindFault();
+  if (fault.empty()) return {.body = "ok\n"};
+  return {.status = 503, .body = fault + "\n"};
+}
+
+int64_t MetricsService::NsUntilSample() const {
+  return sampled_at_ns_ + interval_ms_ * 1'000'000 - clock_->MonotonicNs();
+}
+
+void MetricsService::Sample() {
+  const int64_t now_ns = clock_->MonotonicNs();
+  const uint64_t commands = sources_.stats->SinceStart(request::Counter::kCommandsProcessed);
+  const raft::NodeStatus node = sources_.local.node().GetStatus();
+  const double passed_s = static_cast<double>(now_ns - sampled_at_ns_) / 1e9;
+  const double rate =
+      sampled_at_ns_ == 0 ? 0 : static_cast<double>(commands - commands_seen_) / passed_s;
+  commands_seen_ = commands;
+  sampled_at_ns_ = now_ns;
+  int64_t lag_max = 0;
+  for (const auto& peer : node.peers) {
+    if (peer.id != node.id && sources_.local.cluster != nullptr) {
+      lag_max = std::max(lag_max, sources_.local.cluster->LagOf(peer, node.last_index).entries);
+    }
+  }
+  const auto whole = [](auto number) { return static_cast<int64_t>(number); };
+  history_.Add({clock_->WallMs(), whole(rate), whole(sources_.clients->count()),
+                whole(sources_.channel->total_depth()), whole(sources_.loops->size()),
+                whole(sources_.workers->size()), whole(sources_.backpressure->full.events()),
+                whole(node.term), whole(node.commit_index), whole(node.applied_index), lag_max});
+}
+
+void MetricsService::AddStats(metrics::Report& out) const {
+  metrics::Rows(out, metrics::kPageRuntime)
+      .Counters({"kiwi_metrics_requests_total", "HTTP requests to this endpoint."},
+                [this](metrics::Samples& samples) {
+                  const HttpStats http = http_ != nullptr ? http_->stats() : HttpStats();
+                  samples.Add({{"answer", "answered"}}, http.answered);
+                  samples.Add({{"answer", "unauthorized"}}, http.unauthorized);
+                  samples.Add({{"answer", "limited"}}, http.limited);
+                  samples.Add({{"answer", "refused"}}, http.refused);
+                });
+  const metrics::Rows rows(out, metrics::kInfoHistory);
+  if (!rows) return;
+  size_t number = 0;
+  for (const metrics::History::Sample& sample : history_.Samples()) {
+    std::string line;
+    for (size_t i = 0; i < sample.size(); ++i) {
+      line.append(i == 0 ? "" : ",")
+          .append(metrics::History::kNames[i])
+          .append("=")
+          .append(std::to_string(sample[i]));
+    }
+    rows.Field("history_" + std::to_string(number++), line);
+  }
+}
+
+// --- LoadingEndpoint ---
+
+LoadingEndpoint::LoadingEndpoint() = default;
+
+LoadingEndpoint::~LoadingEndpoint() { Stop(); }
+
+Status LoadingEndpoint::Start(const MetricsOptions& options,
+                              std::shared_ptr<const tls::Store> certificates) {
+  if (options.http.port == 0) return {};
+  std::vector<HttpEndpoint::Route> routes = ProbeRoutes([] { return false; });
+  const auto loading = [] { return HttpAnswer{.status = 503, .body = "loading the data\n"}; };
+  for (const char* path : {"/health", "/metrics"}) routes.push_back({path, loading});
+  for (auto& file : StatusPageRoutes(loading)) routes.push_back(std::move(file));
+  http_ = std::make_unique<HttpEndpoint>(options.http, std::move(routes), &SystemClock());
+  KIWI_RETURN_IF_ERROR(http_->Start());
+  if (!options.http.behind_gateway) return {};
+
+  certificates_ = std::move(certificates);
+  https_ = std::make_unique<HttpsGateway>(options.http, options.client_auth, certificates_.get(),
+                                          http_.get());
+  return https_->Start();
+}
+
+void LoadingEndpoint::Stop() {
+  https_.reset();
+  http_.reset();
+}
+
+}  // namespace kiwi::monitoring

@@ -1,0 +1,104 @@
+// Serves the metrics port (docs/metrics.md), and samples a few key figures for the history. The service
+// has its own threads, so it never delays a request.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <memory>
+
+#include "base/clock.h"
+#include "base/metrics/history.h"
+#include "base/metrics/report.h"
+#include "base/scheduler/worker_pool.h"
+#include "base/thread.h"
+#include "clients/connection/client_registry.h"
+#include "cluster/membership/health_check.h"
+#include "cluster/membership/local_node.h"
+#include "monitoring/http_endpoint.h"
+#include "net/tls/store.h"
+#include "request/stats.h"
+
+namespace kiwi::monitoring {
+
+class HttpsGateway;
+
+struct MetricsOptions {
+  HttpOptions http;                                    // Port 0 turns the endpoint off.
+  tls::ClientAuth client_auth = tls::ClientAuth::kNo;  // Only with http.behind_gateway.
+  int64_t interval_ms = 1000;
+  int64_t retention_s = 300;
+};
+
+// Returns the error with which MetricsService::Start would refuse the options.
+Status CheckMetrics(const MetricsOptions& options);
+
+// The class is thread-safe, except for Start and Stop.
+class MetricsService {
+ public:
+  // The pointers must be valid from Start until Stop.
+  struct Sources {
+    membership::LocalNode local;
+    membership::HealthCheck* health;
+    const tls::Store* tls;
+    const request::Stats* stats;
+    const request::Backpressure* backpressure;
+    const connection::ClientRegistry* clients;
+    const scheduler::PriorityChannel* channel;
+    const net::LoopPool* loops;
+    const scheduler::WorkerPool* workers;
+  };
+
+  // The registry must outlive the service.
+  MetricsService(const MetricsOptions& options, const Sources& sources,
+                 const metrics::Registry* registry);
+  ~MetricsService();  // Calls Stop.
+
+  // Fails as HttpEndpoint::Start does.
+  Status Start();
+  void Stop();
+
+  void SetHistory(int64_t interval_ms, int64_t retention_s);
+  void SetRate(int64_t requests_per_second);
+  Status SetCredentials(Credentials credentials);
+
+  const metrics::History& history() const { return history_; }
+  void AddStats(metrics::Report& out) const;
+
+ private:
+  int64_t NsUntilSample() const;
+  void Sample();
+  HttpAnswer Health() const;
+
+  const MetricsOptions options_;
+  const Sources sources_;
+  Clock* const clock_;
+  std::unique_ptr<HttpEndpoint> http_;   // Null without a port.
+  std::unique_ptr<HttpsGateway> https_;  // Null without TLS.
+  metrics::History history_;
+
+  std::atomic<int64_t> interval_ms_;
+  // Only the sampling thread uses the next two fields.
+  uint64_t commands_seen_ = 0;
+  int64_t sampled_at_ns_ = 0;
+  ServiceThread thread_;
+};
+
+// Answers the probes on the metrics port while the server loads its data, which may take minutes. A
+// supervisor can thus tell a node that is loading from one that hangs. The class is not thread-safe.
+class LoadingEndpoint {
+ public:
+  LoadingEndpoint();
+  ~LoadingEndpoint();  // Calls Stop.
+
+  // Does nothing without a metrics port. Fails as MetricsService::Start would.
+  Status Start(const MetricsOptions& options, std::shared_ptr<const tls::Store> certificates);
+  // Frees the port for MetricsService.
+  void Stop();
+
+ private:
+  std::shared_ptr<const tls::Store> certificates_;
+  std::unique_ptr<HttpEndpoint> http_;
+  std::unique_ptr<HttpsGateway> https_;
+};
+
+}  // namespace kiwi::monitoring

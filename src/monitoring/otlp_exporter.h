@@ -1,0 +1,71 @@
+// Sends the spans of a queue to an OpenTelemetry collector, on a thread of its own. The collector
+// can delay only this thread. Meanwhile the queue fills, and then drops new spans.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <limits>
+#include <memory>
+#include <span>
+#include <string>
+
+#include "base/log.h"
+#include "base/metrics/report.h"
+#include "base/status.h"
+#include "base/thread.h"
+#include "base/trace.h"
+
+namespace kiwi::monitoring {
+
+class OtlpClient;
+
+struct OtlpTarget {
+  std::string url;           // The path defaults to /v1/traces.
+  std::string headers;       // A secret, in the form of OTEL_EXPORTER_OTLP_HEADERS.
+  std::string ca_cert_file;  // If empty, the system's authorities are trusted.
+};
+
+struct TracingOptions {
+  OtlpTarget target;  // Without a URL, the node makes no spans.
+  std::string service_name = "kiwi";
+};
+
+// Returns the error with which OtlpExporter::Start would refuse the options.
+Status CheckTracing(const TracingOptions& options);
+
+// Start and Stop must be called from one thread. Any thread may call AddStats.
+class OtlpExporter {
+ public:
+  // The queue must outlive the exporter.
+  OtlpExporter(TracingOptions options, SpanQueue* queue);
+  ~OtlpExporter();  // Calls Stop.
+  OtlpExporter(const OtlpExporter&) = delete;
+  OtlpExporter& operator=(const OtlpExporter&) = delete;
+
+  // Enables the queue, if the options name a collector.
+  Status Start(uint64_t node_id);
+  // Sends the remaining spans for at most a quarter of a second.
+  void Stop();
+
+  void AddStats(metrics::Report& out) const;
+
+ private:
+  static constexpr int64_t kNever = std::numeric_limits<int64_t>::max();
+
+  void Run();
+  void Export(std::span<const Span> spans);
+  bool overdue() const;
+
+  const TracingOptions options_;
+  SpanQueue* const queue_;
+  Span::Attributes resource_;
+  std::unique_ptr<OtlpClient> client_;
+  LogLimiter warnings_{60'000};
+  std::atomic<uint64_t> exported_{0};
+  std::atomic<uint64_t> failed_{
+      0};  // Spans that the collector has refused, or that did not reach it.
+  std::atomic<int64_t> deadline_ns_{kNever};  // Set by Stop.
+  ServiceThread thread_;
+};
+
+}  // namespace kiwi::monitoring

@@ -1,0 +1,56 @@
+// Creates and connects the services of this folder.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <string>
+#include <utility>
+
+#include "base/metrics/report.h"
+#include "keyspace/keyspace.h"
+#include "monitoring/command_log.h"
+#include "monitoring/latency.h"
+#include "monitoring/metrics_service.h"
+
+namespace kiwi::monitoring {
+
+// Reports the memory of the process, and remembers its peak. The class is thread-safe.
+class MemoryMonitor {
+ public:
+  // The keyspace must outlive the monitor.
+  explicit MemoryMonitor(keyspace::Keyspace* keyspace) : keyspace_(*keyspace) {}
+
+  // Notes the bytes that are allocated now, and returns the highest value so far.
+  uint64_t RecordPeak(uint64_t used_bytes);
+  void AddStats(metrics::Report& out);
+
+ private:
+  keyspace::Keyspace& keyspace_;
+  std::atomic<uint64_t> peak_bytes_{0};
+  std::atomic<uint64_t> startup_bytes_{
+      0};  // Set by the first report to all memory except the dataset.
+};
+
+struct Services {
+  // The pointers must outlive the struct. `add_stats` adds the rows of all features, this one included.
+  Services(const MetricsOptions& options, const MetricsService::Sources& sources,
+           request::CommandRecorder* recorder, std::string log_dir,
+           std::function<void(metrics::Report&)> add_stats)
+      : registry(std::move(add_stats)),
+        slow_calls(recorder, &command_logs, &latency, sources.local.clock),
+        stall_watch(&sources.local.node(), &latency, std::move(log_dir),
+                    sources.local.cluster != nullptr),
+        memory(&sources.local.engine->keyspace()),
+        metrics(options, sources, &registry) {}
+
+  metrics::Registry registry;
+  CommandLogs command_logs;
+  LatencyMonitor latency;
+  SlowCallRecorder slow_calls;
+  StallWatch stall_watch;
+  MemoryMonitor memory;
+  MetricsService metrics;
+};
+
+}  // namespace kiwi::monitoring

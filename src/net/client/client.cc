@@ -1,0 +1,258 @@
+#include "net/client/client.h"
+
+#include <hiredis/hiredis.h>
+#include <poll.h>
+#include <sys/socket.h>
+
+#include <algorithm>
+#include <array>
+#include <cerrno>
+#include <climits>
+#include <cstring>
+#include <string_view>
+
+#include "base/numbers.h"
+#include "net/resp/reply_check.h"
+#include "net/tls/session.h"
+
+namespace kiwi::client {
+namespace {
+
+constexpr size_t kChunkBytes = 64 << 10;
+
+timeval ToTimeval(int64_t ms) { return {.tv_sec = ms / 1000, .tv_usec = ms % 1000 * 1000}; }
+
+Value Convert(const redisReply& reply) {
+  Value value;
+  switch (reply.type) {
+    case REDIS_REPLY_INTEGER:
+      value.text = std::to_string(reply.integer);
+      value.integer = true;
+      break;
+    case REDIS_REPLY_ARRAY:
+      value.list = true;
+      for (size_t i = 0; i < reply.elements; ++i) value.items.push_back(Convert(*reply.element[i]));
+      break;
+    case REDIS_REPLY_NIL:
+      break;
+    default:
+      value.error = reply.type == REDIS_REPLY_ERROR;
+      value.text.assign(reply.str, static_cast<size_t>(reply.len));
+  }
+  return value;
+}
+
+// Returns true if the error quotes `argument`, which may be a password. A server that does not know AUTH quotes the
+// arguments in its error, shortened and without line breaks.
+bool EchoesArgument(const Value& reply, std::string_view argument) {
+  const size_t size = std::min<size_t>(argument.find_first_of(std::string_view("\r\n\0", 3)), 16);
+  return reply.error_code() == "ERR" &&
+         reply.text.find(argument.substr(0, size)) != std::string::npos;
+}
+
+}  // namespace
+
+const Value& Value::operator[](std::string_view name) const {
+  static const Value kNone;
+  for (size_t i = 0; i + 1 < items.size(); i += 2) {
+    if (items[i].text == name) return items[i + 1];
+  }
+  return kNone;
+}
+
+std::string_view Value::error_code() const {
+  return error ? resp::ErrorCode(text) : std::string_view();
+}
+
+int64_t Value::number() const {
+  int64_t value = 0;
+  return ParseInt64(text, &value) ? value : 0;
+}
+
+bool IsTransientError(const Value& reply) {
+  const std::string_view code = reply.error_code();
+  return code == "LOADING" || code == "TRYAGAIN" || code == "BUSY";
+}
+
+void AppendCommand(const std::vector<std::string_view>& args, std::string* out) {
+  size_t size = 16;
+  for (const std::string_view arg : args) size += arg.size() + 24;
+  out->reserve(out->size() + size);
+  *out += "*" + std::to_string(args.size()) + "\r\n";
+  for (const std::string_view arg : args) {
+    *out += "$" + std::to_string(arg.size()) + "\r\n";
+    out->append(arg);
+    *out += "\r\n";
+  }
+}
+
+Client::Client(redisContext* context, std::string address)
+    : context_(context), address_(std::move(address)) {}
+
+Client::~Client() {
+  if (tls_ != nullptr) tls_->Shutdown();
+  redisFree(context_);
+}
+
+Result<std::unique_ptr<Client>> Client::Connect(const Address& address,
+                                                const ConnectOptions& options, int64_t timeout_ms) {
+  const timeval connect_timeout = ToTimeval(std::min<int64_t>(timeout_ms, 1000));
+  redisContext* const context =
+      redisConnectWithTimeout(address.host.c_str(), address.port, connect_timeout);
+  if (context == nullptr)
+    return Status(StatusCode::kNetwork, address.ToString() + ": out of memory");
+  std::unique_ptr<Client> client(new Client(context, address.ToString()));
+  if (context->err != 0) return client->Broken(context->errstr);
+  client->SetTimeout(timeout_ms);
+  if (options.tls != nullptr) {
+    const std::string& name = options.server_name.empty() ? address.host : options.server_name;
+    KIWI_RETURN_IF_ERROR(client->StartTls(*options.tls, name));
+  }
+  KIWI_RETURN_IF_ERROR(client->LogIn(options));
+  return client;
+}
+
+Status Client::StartTls(const tls::Context& context, const std::string& server_name) {
+  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<tls::Session> session,
+                        tls::Session::Connect(context, fd(), server_name));
+  const Result<tls::Progress> progress = session->Handshake();
+  if (!progress.ok()) return progress.status().WithContext(address_);
+  if (*progress != tls::Progress::kDone) return Broken("no reply to the TLS handshake");
+  tls_ = std::move(session);
+  // In TLS 1.3, only the first reply shows whether the server accepts this side's certificate.
+  const Status pinged = Command({"PING"}).status();
+  if (pinged.ok() || tls_->error().empty()) return pinged;
+  return {StatusCode::kInvalidArgument, std::string(pinged.message())};
+}
+
+Status Client::LogIn(const ConnectOptions& options) {
+  if (options.user.empty() && options.password.empty()) return {};
+  std::vector<std::string> auth = {"AUTH", options.user, options.password};
+  if (options.user.empty()) auth.erase(auth.begin() + 1);
+  KIWI_ASSIGN_OR_RETURN(const Value reply, Command(auth));
+  if (!reply.error) return {};
+  const bool secret = EchoesArgument(reply, auth[1]);
+  return {StatusCode::kInvalidArgument,
+          address_ + ": " + (secret ? "ERR the server refuses AUTH" : reply.text)};
+}
+
+void Client::SetTimeout(int64_t timeout_ms) {
+  timeout_ms_ = timeout_ms;
+  redisSetTimeout(context_, ToTimeval(timeout_ms));
+}
+
+Result<Value> Client::Command(const std::vector<std::string>& args) {
+  AppendCommand({args.begin(), args.end()}, &unsent_);
+  KIWI_ASSIGN_OR_RETURN(std::vector<Value> replies, Exchange(1));
+  return std::move(replies.front());
+}
+
+Result<std::vector<Value>> Client::Commands(const std::vector<std::vector<std::string>>& commands) {
+  for (const std::vector<std::string>& args : commands)
+    AppendCommand({args.begin(), args.end()}, &unsent_);
+  return Exchange(commands.size());
+}
+
+Result<std::vector<Value>> Client::Exchange(size_t count) {
+  std::vector<Value> replies;
+  if (const Status sent = SendUnsent(0); !sent.ok()) {
+    // If the server refused our certificate, it sent a TLS alert before closing. Prefer that error to the send
+    // error.
+    const Status received = ReadReplies(&replies);
+    return !received.ok() && tls_ != nullptr && !tls_->error().empty() ? received : sent;
+  }
+  while (replies.size() < count) {
+    if (tls_ == nullptr || !tls_->HasBuffered()) KIWI_RETURN_IF_ERROR(AwaitInput());
+    const Status received = ReadReplies(&replies);
+    if (replies.size() < count) KIWI_RETURN_IF_ERROR(received);
+  }
+  replies.resize(count);
+  return replies;
+}
+
+int Client::fd() const { return context_->fd; }
+
+Status Client::Write(std::string_view bytes) {
+  unsent_.append(bytes);
+  return SendUnsent(0);
+}
+
+Result<size_t> Client::WriteSome(std::span<const iovec> pieces) {
+  KIWI_RETURN_IF_ERROR(SendUnsent(MSG_DONTWAIT));
+  if (has_unsent()) return size_t{0};
+  // Copy the bytes to unsent_ and report them all as accepted, even if the send is short. TLS may deliver bytes
+  // that it has not reported as written, and the caller must know every command that the server may have seen.
+  for (const iovec& piece : pieces) {
+    unsent_.append(static_cast<const char*>(piece.iov_base),
+                   std::min(piece.iov_len, kChunkBytes - unsent_.size()));
+  }
+  const size_t taken = unsent_.size();
+  (void)SendUnsent(MSG_DONTWAIT);  // The next call reports a failure.
+  return taken;
+}
+
+Status Client::SendUnsent(int flags) {
+  std::string_view rest = unsent_;
+  int error = 0;
+  while (!rest.empty() && (error == 0 || error == EINTR)) {
+    const ssize_t n = tls_ != nullptr ? tls_->Write(rest, flags)
+                                      : send(fd(), rest.data(), rest.size(), flags | MSG_NOSIGNAL);
+    error = n < 0 ? errno : 0;
+    if (n > 0) rest.remove_prefix(static_cast<size_t>(n));
+  }
+  unsent_.erase(0, unsent_.size() - rest.size());
+  if (error == 0 || (error == EAGAIN && flags == MSG_DONTWAIT)) return {};
+  return BrokenBy(error);
+}
+
+Result<std::optional<size_t>> Client::ReadSome(char* out, size_t size) {
+  const ssize_t n =
+      tls_ != nullptr ? tls_->Read(out, size, MSG_DONTWAIT) : recv(fd(), out, size, MSG_DONTWAIT);
+  if (n >= 0) return std::optional(static_cast<size_t>(n));
+  if (errno == EAGAIN || errno == EINTR) return std::optional<size_t>();
+  return BrokenBy(errno);
+}
+
+Status Client::AwaitInput() const {
+  pollfd ready = {fd(), POLLIN, 0};
+  const int timeout_ms = static_cast<int>(std::min<int64_t>(timeout_ms_, INT_MAX));
+  return poll(&ready, 1, timeout_ms > 0 ? timeout_ms : -1) == 0 ? BrokenBy(EAGAIN) : Status();
+}
+
+Status Client::ReadReplies(std::vector<Value>* replies) {
+  std::array<char, kChunkBytes> bytes;
+  do {
+    KIWI_ASSIGN_OR_RETURN(const std::optional<size_t> n, ReadSome(bytes.data(), bytes.size()));
+    if (!n) return {};
+    if (*n == 0) return Broken("Server closed the connection");
+    redisReaderFeed(context_->reader, bytes.data(), *n);  // Parsing reports a failure.
+    KIWI_RETURN_IF_ERROR(ParseReplies(replies));
+  } while (tls_ != nullptr && tls_->HasBuffered());
+  return {};
+}
+
+Status Client::ParseReplies(std::vector<Value>* replies) {
+  while (true) {
+    void* reply = nullptr;
+    if (redisReaderGetReply(context_->reader, &reply) != REDIS_OK) {
+      return Broken(context_->reader->errstr);
+    }
+    if (reply == nullptr) return {};
+    replies->push_back(Convert(*static_cast<redisReply*>(reply)));
+    freeReplyObject(reply);
+  }
+}
+
+Status Client::Broken(const std::string& why) const {
+  return {StatusCode::kNetwork, address_ + ": " + why};
+}
+
+Status Client::BrokenBy(int error) const {
+  if (error == EAGAIN) {
+    return Broken("no reply within " + std::to_string((timeout_ms_ + 999) / 1000) + " s");
+  }
+  return Broken(error == EPROTO && tls_ != nullptr ? "TLS: " + tls_->error()
+                                                   : std::strerror(error));
+}
+
+}  // namespace kiwi::client

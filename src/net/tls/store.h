@@ -1,0 +1,75 @@
+// Holds a server's current certificates and rules, and replaces them while the server runs.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "base/metrics/report.h"
+#include "base/mutex.h"
+#include "base/status.h"
+#include "config/option.h"
+#include "net/tls/context.h"
+#include "net/tls/session.h"
+
+namespace kiwi::tls {
+
+struct Policy {
+  ClientAuth auth_clients = ClientAuth::kRequired;
+  NameField user_field =
+      NameField::kNone;           // The part of a client's certificate that names its user.
+  bool migrate = false;           // MIGRATE connects with TLS.
+  bool between_nodes = false;     // This node connects to others with TLS, and demands it of them.
+  bool nodes_may_differ = false;  // Other nodes may connect with or without TLS.
+  // A certificate with one of these names identifies a cluster node. If empty, raft.secret alone identifies nodes.
+  std::vector<std::string> node_names = {};
+  int64_t handshake_timeout_ms = 10'000;
+};
+
+struct StoreOptions {
+  int port = 0;
+  ContextOptions context;
+  Policy policy;
+  bool replication = false;  // tls-replication. Like policy.migrate, it turns TLS on between nodes.
+};
+
+config::Rows StoreRows(StoreOptions& o);
+
+struct Setup {
+  Policy policy;
+  std::shared_ptr<const Context> context;  // null while TLS is off
+};
+
+// Thread-safe. Changes affect new connections only.
+class Store {
+ public:
+  // Loads the files and activates the result. Options without a server certificate turn TLS off. On
+  // error, nothing changes.
+  Status Configure(const ContextOptions& options, const Policy& policy) KIWI_EXCLUDES(load_mu_);
+  // Loads the files again if they have changed, if the last attempt failed, or if `always` is set.
+  // It logs the outcome. After a failure, the old certificates stay in force.
+  void Refresh(bool always) KIWI_EXCLUDES(load_mu_);
+
+  // Never returns null, and never waits for a file.
+  std::shared_ptr<const Setup> current() const KIWI_EXCLUDES(mu_);
+  // Returns true if the latest reload failed.
+  bool reload_failed() const { return reload_failed_; }
+  // `now_s` is the Unix time, for the certificates' remaining lifetimes.
+  void AddStats(int64_t now_s, metrics::Report& out) const KIWI_EXCLUDES(mu_);
+
+ private:
+  Status Load(const ContextOptions& options, const Policy& policy) KIWI_REQUIRES(load_mu_);
+
+  Mutex load_mu_;
+  ContextOptions options_ KIWI_GUARDED_BY(load_mu_);
+  std::string file_stamps_ KIWI_GUARDED_BY(load_mu_);  // versions of the loaded files
+  std::string logged_error_ KIWI_GUARDED_BY(load_mu_);
+  std::atomic<bool> reload_failed_{false};
+
+  mutable Mutex mu_;
+  std::shared_ptr<const Setup> current_ KIWI_GUARDED_BY(mu_) = std::make_shared<Setup>();
+};
+
+}  // namespace kiwi::tls

@@ -1,0 +1,292 @@
+#include "raft/identity/admission.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <set>
+#include <tuple>
+#include <vector>
+
+#include "base/host.h"
+#include "raft/core/confchange.h"
+
+namespace kiwi::identity {
+
+// --- Founding a group ---
+
+namespace {
+
+Status CheckFounder(const Surveyed& node, size_t count) {
+  const std::string at = node.address.ToString();
+  if (!node.view) return {StatusCode::kBusy, at + " does not answer (" + node.error + ")"};
+  if (!node.view->blank()) return {StatusCode::kInvalidArgument, at + " is not blank"};
+  if (node.view->caller) {
+    return {StatusCode::kInvalidArgument, "the cluster of " + node.view->caller->ToString() +
+                                              " has a member at " + at + ", and calls it"};
+  }
+  if (node.view->called_as != 0) {
+    return {StatusCode::kInvalidArgument,
+            at + " belongs to shard " + std::to_string(node.view->called_as) +
+                " of a cluster that calls it; kiwi-ctl recover shows how to go on"};
+  }
+  // Refuse if the node lists more peers than were named, because an omitted peer may have the cluster's data.
+  if (!node.view->peers.may_add && node.view->peers.listed.size() >= count)
+    return {StatusCode::kInvalidArgument, "name all nodes in raft.initial-members of " + at};
+  return {};
+}
+
+// Returns the name of the file that the node has staged for --restore-from, or "". Any other staged file is left over
+// from a recovery.
+std::string CloneOf(const NodeView& node) {
+  return node.staged.starts_with(kClonePrefix) ? node.staged : std::string();
+}
+
+}  // namespace
+
+void AssignRoles(uint64_t voters_max, Ticket* record) {
+  raft::Membership& membership = record->membership;
+  for (const Seat& seat : record->seats) {
+    if (voters_max == 0 || membership.voters.size() < voters_max)
+      membership.voters.push_back(seat.node);
+  }
+  std::ranges::sort(membership.voters);
+  for (const raft::Member& member : membership.members) {
+    if (!membership.HasRole(member.id)) membership.learners.push_back(member.id);
+  }
+}
+
+Status CheckAddresses(const raft::Membership& membership) {
+  if (membership.members.size() == 1) return {};
+  const auto loopback = [](const raft::Member& m) { return IsLoopbackAddress(m.raft_host); };
+  const auto remote = [&](const raft::Member& m) {
+    return IsNumericAddress(m.raft_host) && !loopback(m);
+  };
+  for (const raft::Member& member : membership.members) {
+    KIWI_RETURN_IF_ERROR(CheckMember(member));
+    if (FindMember(membership, AddressOf(member)) != &member ||
+        (loopback(member) && std::ranges::any_of(membership.members, remote))) {
+      return {StatusCode::kInvalidArgument,
+              "the other nodes cannot reach node " + std::to_string(member.id) + " at " +
+                  AddressOf(member).ToString() + ": name it once, and set its raft.announce-host"};
+    }
+  }
+  return {};
+}
+
+Result<Ticket> PlanFounding(std::span<const Surveyed> nodes, uint64_t cluster_id, uint32_t shard,
+                            Entropy entropy) {
+  if (nodes.empty() || nodes.size() == 2 || nodes.size() > kMembersMax) {
+    return Status(StatusCode::kInvalidArgument,
+                  "name one node or at least three: two nodes stop when either of them does");
+  }
+  std::vector<const NodeView*> founders;
+  for (const Surveyed& node : nodes) {
+    KIWI_RETURN_IF_ERROR(CheckFounder(node, nodes.size()));
+    founders.push_back(&*node.view);
+  }
+  // Sort the founders, so that two concurrent attempts contact the same node first. That node accepts only one of their
+  // Tickets, so only one cluster is founded.
+  std::ranges::sort(founders, {}, [](const NodeView* node) {
+    return std::tuple(CloneOf(*node).empty(), node->self.id, AddressOf(node->self));
+  });
+  Ticket record;
+  record.membership.cluster_id = cluster_id != 0 ? cluster_id : NewId(entropy);
+  record.membership.shard = shard;
+  // A group's first generation is never compared with an earlier one, so it needs no real timestamp. A random time in
+  // the past distinguishes it from the first generations of other shards.
+  record.membership.generation = NextGeneration(0, static_cast<uint32_t>(entropy()) >> 2, entropy);
+  record.staged = CloneOf(*founders.front());
+  for (const NodeView* const node : founders) {
+    if (!CloneOf(*node).empty() && (node->staged != record.staged || shard != 1)) {
+      return Status(StatusCode::kInvalidArgument,
+                    AddressOf(node->self).ToString() + " was started with --restore-from, and " +
+                        (shard != 1 ? "a new shard begins empty" : "another node with other data"));
+    }
+    const bool taken = record.membership.Find(node->self.id) != nullptr;
+    AddSeat(*node, taken ? record.membership.last_id + 1 : node->self.id, entropy, &record);
+  }
+  if (record.staged.empty()) {
+    record.hash_seed = entropy();
+  } else {
+    record.donor = record.seats.front().node;
+  }
+  AssignRoles(founders.front()->peers.voters_max, &record);
+  KIWI_RETURN_IF_ERROR(CheckAddresses(record.membership));
+  return record;
+}
+
+Status CheckUnspent(std::span<const Surveyed> nodes, const Ticket& record) {
+  std::set<const Seat*> unspent;
+  for (const Surveyed& node : nodes) {
+    if (!node.view) return {StatusCode::kBusy, node.address.ToString() + ": " + node.error};
+    if (const Seat* const seat = FindSeat(record, *node.view)) unspent.insert(seat);
+  }
+  if (unspent.size() == record.seats.size()) return {};
+  if (!unspent.empty()) {
+    return {StatusCode::kInvalidArgument,
+            "only some founders have the blank disks that the record names; name all of them, or "
+            "see with kiwi-ctl recover whether one has data"};
+  }
+  return {StatusCode::kInvalidArgument,
+          "cluster " + std::to_string(record.membership.cluster_id) +
+              " was created before, and these nodes have none of its data; kiwi-ctl recover "
+              "restores a backup, or starts empty"};
+}
+
+// --- Entering a group ---
+
+namespace {
+
+Status Refused(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
+
+Step Wait(std::string reason, Advice advice = Advice::kNone) {
+  return {.condition = {State::kBlank, std::move(reason), advice}};
+}
+
+// Returns the contact that knows most about the current leader, or null if none is a member. A
+// cluster that expects this node comes first, because another cluster may have taken over a peer's
+// address.
+const Surveyed* FindGuide(const NodeView& self, std::span<const Surveyed> contacts) {
+  const Surveyed* guide = nullptr;
+  const auto rank = [&self](const NodeView& v) {
+    return std::tuple(!v.barred(), FindMember(v.membership, AddressOf(self.self)) != nullptr,
+                      v.membership.generation, v.leader != raft::kNoNode, v.last_term);
+  };
+  for (const Surveyed& contact : contacts) {
+    if (!contact.view || contact.view->blank()) continue;
+    if (guide == nullptr || rank(*contact.view) > rank(*guide->view)) guide = &contact;
+  }
+  return guide;
+}
+
+}  // namespace
+
+std::vector<Address> ContactsOf(const NodeView& self) {
+  const bool has_list = !self.peers.listed.empty() || self.peers.listed_as.port != 0;
+  return has_list || !self.caller ? self.peers.listed : std::vector{*self.caller};
+}
+
+Step NextStep(const NodeView& self, std::span<const Surveyed> contacts) {
+  if (const Surveyed* const guide = FindGuide(self, contacts); guide != nullptr) {
+    const NodeView& view = *guide->view;
+    const raft::Member* const leader = view.barred() ? nullptr : view.membership.Find(view.leader);
+    const std::string cluster = "the cluster of " + guide->address.ToString();
+    if (leader == nullptr) return Wait(cluster + " has no leader", Advice::kRecover);
+    return {.action = Step::Action::kAsk,
+            .leader = leader->id == view.self.id ? guide->address : AddressOf(*leader),
+            .condition = {State::kBlank, "this node asks " + cluster + " to admit it"}};
+  }
+  if (self.caller) {
+    return Wait("the cluster of " + self.caller->ToString() +
+                    " calls this node, but no listed peer belongs to it",
+                Advice::kReplace);
+  }
+  if (self.called_as != 0) {
+    return Wait(fmt::format("another shard calls this node as one of shard {}", self.called_as),
+                Advice::kRecover);
+  }
+  for (const Surveyed& contact : contacts) {
+    const std::string at = contact.address.ToString();
+    if (!contact.view) return Wait(fmt::format("{} does not answer ({})", at, contact.error));
+    // Compare only the sizes of the peer lists, because they may name the same nodes by different addresses.
+    if (self.peers.bootstrap && contact.view->peers.listed.size() != self.peers.listed.size())
+      return Wait(at + " has another list of peers");
+  }
+  if (!self.peers.bootstrap) {
+    return Wait(contacts.empty() ? "this node has no data" : "this node and its peers have no data",
+                Advice::kCreate);
+  }
+  Step step = Wait("the listed node with the lowest id is about to create the cluster");
+  if (self.peers.first) step.action = Step::Action::kFound;
+  return step;
+}
+
+Result<Ticket> Admit(const raft::Membership& membership, raft::NodeId leader, const NodeView& node,
+                     const raft::Member* known, bool running, Entropy entropy) {
+  const std::string at = AddressOf(node.self).ToString();
+  // Admission discards the disk's data. Without an operator, that is safe only if the disk is blank, or if the current
+  // generation of the group has removed it.
+  if (!node.blank() && (!node.removed || node.membership.generation != membership.generation))
+    return Refused(at + " is not blank");
+  if (known != nullptr) {
+    if (!running && known->id != leader)
+      return Appoint(membership, leader, node, known->id, entropy);
+    return Status(StatusCode::kBusy, fmt::format("node {} is running at {}", known->id, at));
+  }
+  if (!node.peers.may_add) return Refused("the cluster has no member at " + at);
+  const raft::NodeId next = membership.last_id + 1;
+  const bool free = node.self.id >= next && node.self.id - next <= kIdStrideMax;
+  return Appoint(membership, leader, node, free ? node.self.id : next, entropy);
+}
+
+Result<Ticket> Appoint(const raft::Membership& membership, raft::NodeId leader,
+                       const NodeView& node, raft::NodeId id, Entropy entropy) {
+  for (const raft::Member& member : membership.members) {
+    if (member.id != id && member.incarnation == node.self.incarnation &&
+        AddressOf(member) == AddressOf(node.self))
+      return Refused(fmt::format("{} is node {}", AddressOf(member).ToString(), member.id));
+  }
+  Ticket ticket{.membership = membership, .donor = leader};
+  AddSeat(node, id, entropy, &ticket);
+  if (!membership.HasRole(id)) {
+    auto& learners = ticket.membership.learners;
+    learners.insert(std::ranges::lower_bound(learners, id), id);
+  }
+  KIWI_RETURN_IF_ERROR(CheckMember(*ticket.membership.Find(id)));
+  KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(membership.FeatureLevel(), node.self.feature_level));
+  KIWI_RETURN_IF_ERROR(CheckTicket(node, ticket));
+  return ticket;
+}
+
+Status CheckTicket(const NodeView& self, const Ticket& ticket) {
+  const Seat* const seat = FindSeat(ticket, self);
+  if (seat == nullptr) return Refused("the node has another disk by now");
+  const raft::Membership& group = ticket.membership;
+  KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(group.FeatureLevel(), self.self.feature_level));
+  if (group.shard != 1 && (self.peers.bootstrap || !self.peers.cluster_enabled))
+    return Refused("a node of a shard needs cluster-enabled yes and raft.bootstrap no");
+  const bool donates = seat->node == ticket.donor;
+  const bool has_log = self.disk == Disk::kIntact && self.last_index >= ticket.donor_index;
+  if (donates && (ticket.staged.empty() ? !has_log : ticket.staged != self.staged))
+    return Refused("the node no longer has the planned data");
+  if (self.blank()) return {};
+  if (self.membership.cluster_id != 0 && !SameShard(self.membership, group))
+    return Refused("the node has the data of another cluster or shard");
+  if (NewestKnown(self).generation > group.generation)
+    return Refused("the node knows of a later recovery");
+  if (self.membership.generation == group.generation && (self.diverged || donates))
+    return Refused("the node has writes that the leader lacks; run kiwi-ctl recover");
+  return {};
+}
+
+bool HasTaken(const NodeView& self, const Ticket& ticket) {
+  const raft::Member* const member = ticket.membership.Find(self.self.id);
+  return self.membership.generation == ticket.membership.generation && member != nullptr &&
+         member->incarnation == self.self.incarnation &&
+         std::ranges::count(ticket.seats, member->id, &Seat::node) != 0;
+}
+
+const Ticket* OfferedRecord(const NodeView& self, const NodeView& other) {
+  if (!other.record || other.barred() || !CheckTicket(self, *other.record).ok()) return nullptr;
+  // The donor, whose data found the group, never takes the record from another node. The others got the record from the
+  // donor, so a donor that lacks it must be running on an older copy of its disk.
+  return FindSeat(*other.record, self)->node == other.record->donor ? nullptr : &*other.record;
+}
+
+bool IsBarredBy(const NodeView& self, const raft::Membership& successor) {
+  return SameShard(self.membership, successor) &&
+         successor.generation > NewestKnown(self).generation;
+}
+
+bool IsCaller(const NodeView& self, const NodeView& other) {
+  return self.adrift() && !other.adrift() &&
+         (self.membership.cluster_id == 0 || SameShard(self.membership, other.membership));
+}
+
+raft::Membership NewestKnown(const NodeView& node) {
+  return {.cluster_id = node.membership.cluster_id,
+          .shard = node.membership.shard,
+          .generation = std::max(node.membership.generation, node.barred_by)};
+}
+
+}  // namespace kiwi::identity

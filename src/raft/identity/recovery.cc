@@ -1,0 +1,286 @@
+#include "raft/identity/recovery.h"
+
+#include <algorithm>
+#include <set>
+#include <tuple>
+
+#include "raft/identity/admission.h"
+
+namespace kiwi::identity {
+namespace {
+
+Status Impossible(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
+
+bool Belongs(const NodeView& node, const raft::Membership& group) {
+  return group.cluster_id == 0 || node.membership.cluster_id == 0 ||
+         SameShard(node.membership, group);
+}
+
+bool HasData(const NodeView& node) { return node.disk == Disk::kIntact || node.last_index != 0; }
+
+// Returns true if the node cannot send a snapshot without first committing an entry: its state is distrusted, or a
+// poison record keeps it from applying the entries that precede its new generation.
+bool CannotShare(const NodeView& node) {
+  return node.distrusted || (node.record && node.applied_index < node.membership.index);
+}
+
+// Returns a key by which the best donor sorts highest. Within a generation, logs compare as in a Raft election.
+auto Rank(const NodeView& node) {
+  return std::tuple(HasData(node), node.membership.generation, !node.distrusted, node.last_term,
+                    node.last_index, node.applied_index, node.disk == Disk::kIntact);
+}
+
+// Returns the newest membership of the group that any node knows.
+Result<raft::Membership> NewestMembership(std::span<const Surveyed> nodes,
+                                          const raft::Membership& group) {
+  raft::Membership newest = group;
+  const auto rank = [](const raft::Membership& m) {
+    return std::tuple(m.generation, !m.voters.empty(), m.index, m.members.size());
+  };
+  for (const Surveyed& node : nodes) {
+    if (!node.view || node.view->membership.cluster_id == 0 || !Belongs(*node.view, group))
+      continue;
+    if (!Belongs(*node.view, newest))
+      return Impossible("the nodes belong to different clusters or shards");
+    if (rank(node.view->membership) > rank(newest)) newest = node.view->membership;
+  }
+  return newest;
+}
+
+// Returns the nodes that take part in the recovery. The first one is the donor, whose data are kept.
+Result<std::vector<Surveyed>> ChooseFounders(const RecoveryRequest& request,
+                                             std::span<const Surveyed> nodes,
+                                             const raft::Membership& group) {
+  std::vector<Surveyed> founders;
+  std::set<std::pair<Address, uint64_t>> seen;  // A node may have been surveyed under two names.
+  for (const Surveyed& node : nodes) {
+    if (node.view && Belongs(*node.view, group) &&
+        seen.emplace(AddressOf(node.view->self), node.view->self.incarnation).second) {
+      founders.push_back(node);
+    }
+  }
+  const auto silent = std::ranges::find_if(nodes, [](const Surveyed& node) { return !node.view; });
+  const std::string why =
+      silent == nodes.end() ? "" : " (" + silent->address.ToString() + ": " + silent->error + ")";
+  if (founders.empty()) return Impossible("no node of the group answers" + why);
+  // If no node knows the old cluster id, a silent node could never be told that its group has ended, so all must
+  // answer.
+  if (group.cluster_id == 0 && silent != nodes.end())
+    return Impossible("no node knows the cluster: start the others, or name a backup" + why);
+  const auto chosen = [&request](const NodeView& node) {
+    return HasData(node) && node.self.id == request.donor;
+  };
+  std::ranges::sort(founders, [&](const Surveyed& a, const Surveyed& b) {
+    return std::tuple(chosen(*a.view), Rank(*a.view), AddressOf(b.view->self)) >
+           std::tuple(chosen(*b.view), Rank(*b.view), AddressOf(a.view->self));
+  });
+  const NodeView& donor = *founders.front().view;
+  if (request.donor != raft::kNoNode && !chosen(donor))
+    return Impossible("node " + std::to_string(request.donor) + " does not answer, or has no data");
+  if (request.source == Source::kSurvivors && !HasData(donor))
+    return Impossible(
+        "no node that answers has data: name a backup, an archive, or a checkpoint in a node's "
+        "quarantine folder, or start empty");
+  return founders;
+}
+
+// Adds each founder to record->seats. A founder gets the id of the old member at its address, except that a donor with
+// an intact disk keeps its own id.
+void AssignSeats(std::span<const Surveyed> founders, const raft::Membership& group, Entropy entropy,
+                 Ticket* record) {
+  for (const Surveyed& founder : founders) {
+    const NodeView& node = *founder.view;
+    const raft::Member* known = FindMember(group, AddressOf(node.self));
+    if (known == nullptr) known = FindMember(group, founder.address);
+    raft::NodeId id = known != nullptr ? known->id : node.self.id;
+    const auto holds_id = [&](const Surveyed& other) {
+      return &other != &founder && known == nullptr && other.view && group.Find(id) != nullptr &&
+             AddressOf(*group.Find(id)) == AddressOf(other.view->self);
+    };
+    if (record->membership.Find(id) != nullptr || std::ranges::any_of(founders, holds_id))
+      id = record->membership.last_id + 1;
+    if (&founder == &founders.front() && node.disk == Disk::kIntact) id = node.self.id;
+    AddSeat(node, id, entropy, record);
+  }
+}
+
+// Returns the members whose acknowledged writes the donor may lack.
+std::vector<raft::NodeId> LostWith(const RecoveryPlan& plan, const raft::Membership& group) {
+  const NodeView& donor = *plan.founders.front().view;
+  std::vector<raft::NodeId> lost;
+  for (const raft::Member& member : group.members) {
+    const auto covered = [&](const Surveyed& founder) {
+      const NodeView& node = *founder.view;
+      return node.self.incarnation == member.incarnation && node.disk == Disk::kIntact &&
+             node.membership.generation == group.generation && !node.maybe_short &&
+             donor.membership.generation == group.generation &&
+             (&node == &donor || (!node.diverged && !donor.diverged &&
+                                  std::tie(node.last_term, node.last_index) <=
+                                      std::tie(donor.last_term, donor.last_index)));
+    };
+    if (std::ranges::none_of(plan.founders, covered)) lost.push_back(member.id);
+  }
+  return lost;
+}
+
+}  // namespace
+
+std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
+                                  const raft::Membership& group) {
+  for (const raft::Member& member : group.members) addresses.push_back(AddressOf(member));
+  std::vector<Surveyed> all;
+  std::set<Address> asked;
+  raft::Membership wanted = group;
+  while (true) {
+    std::erase_if(addresses, [&asked](const Address& a) { return !asked.insert(a).second; });
+    if (addresses.empty() || asked.size() > 2 * kMembersMax) return all;
+    for (Surveyed& node : Survey(nodes, std::exchange(addresses, {}))) {
+      if (node.view && !Belongs(*node.view, wanted))
+        node = {.address = node.address, .error = "it belongs to another cluster or shard"};
+      if (node.view) {
+        for (const raft::Member& member : node.view->membership.members) {
+          if (member.raft_port != 0 && AddressOf(member) != AddressOf(node.view->self))
+            addresses.push_back(AddressOf(member));
+        }
+        if (node.view->adrift())
+          std::ranges::copy(node.view->peers.listed, back_inserter(addresses));
+        if (node.view->caller) addresses.push_back(*node.view->caller);
+      }
+      all.push_back(std::move(node));
+    }
+    // From now on, follow only the group that the first answers have named. If they name different groups, stop;
+    // PlanRecovery reports that.
+    const Result<raft::Membership> newest = NewestMembership(all, wanted);
+    if (!newest.ok()) return all;
+    wanted = *newest;
+  }
+}
+
+bool CanGoOn(std::span<const Surveyed> nodes, const raft::Membership& group) {
+  const Result<raft::Membership> newest = NewestMembership(nodes, group);
+  if (!newest.ok()) return false;
+  std::set<uint64_t> able;              // Disk ids of the members that can vote.
+  const NodeView* candidate = nullptr;  // The voter with the best log, which all would vote for.
+  for (const Surveyed& node : nodes) {
+    if (!node.view || !SameShard(node.view->membership, *newest)) continue;
+    const NodeView& view = *node.view;
+    if (view.barred_by > newest->generation) return false;
+    if (view.membership.generation != newest->generation || view.removed) continue;
+    if (view.diverged) return false;
+    const raft::Member* const member = newest->Find(view.self.id);
+    if (member != nullptr && member->incarnation == view.self.incarnation &&
+        view.disk != Disk::kDamaged && !view.maybe_short) {
+      able.insert(member->incarnation);
+      const bool votes = std::ranges::binary_search(view.membership.voters, view.self.id);
+      if (votes && HasData(view) && (candidate == nullptr || Rank(view) > Rank(*candidate)))
+        candidate = &view;
+    }
+  }
+  const auto has_quorum = [&able](const raft::Membership& by) {
+    const auto majority = [&](const std::vector<raft::NodeId>& voters) {
+      const auto votes = std::ranges::count_if(by.members, [&](const raft::Member& member) {
+        return able.contains(member.incarnation) && std::ranges::binary_search(voters, member.id);
+      });
+      return voters.empty() || 2 * votes > std::ssize(voters);
+    };
+    return majority(by.voters) && majority(by.voters_outgoing);
+  };
+  if (candidate != nullptr && candidate->record && CannotShare(*candidate) &&
+      candidate->membership.voters.size() > 1) {
+    return false;
+  }
+  // The candidate counts votes by its own, possibly older membership, so it needs a quorum in that one too.
+  return has_quorum(*newest) && candidate != nullptr && has_quorum(candidate->membership);
+}
+
+Result<RecoveryPlan> PlanRecovery(const RecoveryRequest& request, std::span<const Surveyed> nodes,
+                                  Entropy entropy) {
+  KIWI_ASSIGN_OR_RETURN(const raft::Membership group, NewestMembership(nodes, request.group));
+  RecoveryPlan plan{.ended = group.generation};
+  KIWI_ASSIGN_OR_RETURN(plan.founders, ChooseFounders(request, nodes, group));
+  for (const Surveyed& node : plan.founders)
+    plan.ended = std::max(plan.ended, node.view->barred_by);
+
+  Ticket& record = plan.record;
+  record.membership.cluster_id = group.cluster_id != 0 ? group.cluster_id : NewId(entropy);
+  record.membership.shard = group.shard;
+  record.membership.generation = NextGeneration(plan.ended, request.time_s, entropy);
+  record.membership.last_id = group.last_id;
+  AssignSeats(plan.founders, group, entropy, &record);
+  const NodeView& donor = *plan.founders.front().view;
+  if (request.source == Source::kNothing) {
+    record.hash_seed = entropy();
+  } else {
+    record.donor = record.seats.front().node;
+  }
+  if (request.source == Source::kSurvivors) {
+    plan.lost_with = LostWith(plan, group);
+    if (donor.disk == Disk::kIntact) {
+      raft::Member kept = *record.membership.Find(record.donor);
+      kept.incarnation = donor.self.incarnation;
+      record.membership.Put(kept);
+      record.donor_index = donor.last_index;
+    }
+  }
+  for (raft::Member member : group.members) {
+    const raft::Member* const seated = record.membership.Find(member.id);
+    const auto present = [&member](const Surveyed& node) {
+      return node.address == AddressOf(member) || AddressOf(node.view->self) == AddressOf(member) ||
+             node.view->self.incarnation == member.incarnation;
+    };
+    if (std::ranges::any_of(plan.founders, present) || member.raft_port == 0) continue;
+    plan.absent.push_back(member);
+    member.incarnation = NewId(entropy);
+    if (seated != nullptr) member.id = record.membership.last_id + 1;
+    if (donor.self.raft_port != 0 && FindMember(record.membership, AddressOf(member)) == nullptr)
+      record.membership.Put(member);
+  }
+  for (const Surveyed& node : nodes) {
+    if (group.members.empty() && !node.view)
+      plan.absent.push_back({.raft_host = node.address.host, .raft_port = node.address.port});
+  }
+  const bool alone = request.source == Source::kSurvivors && CannotShare(donor);
+  AssignRoles(alone ? 1 : donor.peers.voters_max, &record);
+  KIWI_RETURN_IF_ERROR(CheckAddresses(record.membership));
+  if (!record.Valid()) return Impossible("the answers of the nodes give no valid founding record");
+  return plan;
+}
+
+Result<RecoveryPlan> Recover(Nodes& nodes, const RecoveryRequest& request,
+                             const RecoveryPlan& confirmed, Entropy entropy,
+                             FunctionRef<Status(RecoveryPlan&)> prepare) {
+  const raft::Membership& successor = confirmed.record.membership;
+  // Send Bar to the leader last, so that it has applied everything that the group has acknowledged.
+  std::vector<Surveyed> order = confirmed.founders;
+  std::ranges::stable_partition(
+      order, [](const Surveyed& node) { return node.view->leader != node.view->self.id; });
+  std::vector<Address> addresses;
+  for (const Surveyed& node : order) {
+    addresses.push_back(node.address);
+    KIWI_RETURN_IF_ERROR(nodes.Call(node.address, Bar{successor, confirmed.ended})
+                             .status()
+                             .WithContext(node.address.ToString()));
+  }
+
+  const std::vector<Surveyed> frozen = Survey(nodes, addresses);
+  KIWI_ASSIGN_OR_RETURN(RecoveryPlan plan, PlanRecovery(request, frozen, entropy));
+  const auto stands_still = [&successor](const Surveyed& node) {
+    return node.view->membership.cluster_id == 0 || node.view->barred_by == successor.generation;
+  };
+  if (plan.founders.size() != confirmed.founders.size() ||
+      !std::ranges::all_of(plan.founders, stands_still) ||
+      !std::ranges::includes(confirmed.lost_with, plan.lost_with)) {
+    return Status(StatusCode::kBusy, "the nodes have changed since the plan was made");
+  }
+  plan.ended = confirmed.ended;
+  plan.record.membership.generation = successor.generation;
+  const Surveyed& donor = plan.founders.front();
+  if (request.source == Source::kSurvivors && donor.view->disk != Disk::kIntact) {
+    KIWI_ASSIGN_OR_RETURN(plan.record.staged, nodes.Call(donor.address, StageOwn{}));
+  }
+  KIWI_RETURN_IF_ERROR(prepare(plan));
+  KIWI_RETURN_IF_ERROR(Deliver(nodes, plan.founders, plan.record));
+  return plan;
+}
+
+}  // namespace kiwi::identity

@@ -1,0 +1,126 @@
+#include "raft/identity/view.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <array>
+#include <limits>
+
+#include "base/host.h"
+
+namespace kiwi::identity {
+namespace {
+
+bool IsReachableHost(const std::string& host) { return !IsWildcardAddress(host) && IsHost(host); }
+
+bool IsValid(const raft::Membership& membership) {
+  return membership.members.size() <= kMembersMax && membership.Valid();
+}
+
+}  // namespace
+
+const raft::Member* FindMember(const raft::Membership& membership, const Address& address) {
+  const auto member = std::ranges::find(membership.members, address, AddressOf);
+  return member == membership.members.end() ? nullptr : &*member;
+}
+
+Status CheckMember(const raft::Member& member) {
+  const std::string node = "node " + std::to_string(member.id);
+  if (member.id == raft::kNoNode || member.id > std::numeric_limits<int64_t>::max())
+    return {StatusCode::kInvalidArgument, "the id of " + node + " is out of range"};
+  // A node that serves clients only on a Unix socket has a client host but port 0.
+  const bool has_clients = !member.client_host.empty() || member.ClientPort(false) != 0;
+  if (!member.Valid() || !IsReachableHost(member.raft_host) || member.raft_port == 0 ||
+      (has_clients && !IsReachableHost(member.client_host))) {
+    return {StatusCode::kInvalidArgument,
+            node + " has no address at which other nodes can reach it"};
+  }
+  return {};
+}
+
+bool Ticket::Valid() const {
+  const auto named = [this](const Seat& seat) {
+    const raft::Member* const member = membership.Find(seat.node);
+    return member != nullptr && member->incarnation != 0 && membership.HasRole(seat.node);
+  };
+  // Only the sole member of a group needs no address.
+  const auto reachable = [this](const raft::Member& member) {
+    return membership.members.size() == 1 || CheckMember(member).ok();
+  };
+  return IsValid(membership) && membership.cluster_id != 0 && membership.generation != 0 &&
+         membership.shard != 0 && !seats.empty() && std::ranges::all_of(seats, named) &&
+         std::ranges::all_of(membership.members, reachable) &&
+         std::ranges::none_of(commands, &std::vector<std::string>::empty);
+}
+
+bool NodeView::Valid() const { return disk <= Disk::kDamaged && IsValid(membership); }
+
+const Seat* FindSeat(const Ticket& ticket, const NodeView& node) {
+  const auto seat = std::ranges::find_if(ticket.seats, [&node](const Seat& s) {
+    return s.disk == node.self.incarnation && s.address == AddressOf(node.self);
+  });
+  return seat == ticket.seats.end() ? nullptr : &*seat;
+}
+
+void AddSeat(const NodeView& node, raft::NodeId id, Entropy entropy, Ticket* ticket) {
+  ticket->seats.push_back(
+      {.node = id, .address = AddressOf(node.self), .disk = node.self.incarnation});
+  raft::Member member = node.self;
+  member.id = id;
+  member.incarnation = NewId(entropy);
+  ticket->membership.Put(member);
+}
+
+// --- Conditions ---
+
+std::string_view NameOf(State state) {
+  constexpr std::array<std::string_view, 5> kNames = {"serving", "waiting", "blank", "behind",
+                                                      "barred"};
+  return kNames[static_cast<size_t>(state)];
+}
+
+std::string Condition::ToString() const {
+  constexpr std::array<std::string_view, 5> kAdvice = {
+      "",
+      "; run kiwi-ctl create for a new cluster, or kiwi-ctl recover for one that has lost its data",
+      "; kiwi-ctl add makes it a member",
+      "; kiwi-ctl replace ID, with the id that the cluster lists for its address, gives it the "
+      "data",
+      "; if this lasts, kiwi-ctl recover shows how to go on",
+  };
+  return fmt::format("{}: {}{}", NameOf(state), reason, kAdvice[static_cast<size_t>(advice)]);
+}
+
+Condition ConditionOf(const NodeView& node) {
+  if (node.barred_by != 0) {
+    // Advise `kiwi-ctl recover`, because only it can tell whether the newer generation has begun. If so, it suggests
+    // `replace`.
+    return {State::kBarred,
+            fmt::format("a recovery has ended generation {}, to which this disk belongs",
+                        GenerationNumber(node.membership.generation)),
+            Advice::kRecover};
+  }
+  if (node.removed) {
+    return {
+        State::kBarred,
+        fmt::format("the cluster has removed this node, or has replaced its disk; unless kiwi-ctl "
+                    "status lists {0}, run kiwi-ctl add {1} {0} at a member",
+                    AddressOf(node.self).ToString(), node.membership.last_id + 1),
+        Advice::kReplace};
+  }
+  if (node.disk == Disk::kDamaged) return {State::kBehind, node.damage, Advice::kRecover};
+  if (node.diverged) {
+    return {State::kBehind, "the leader lacks entries that this node has as committed",
+            Advice::kRecover};
+  }
+  if (node.disk == Disk::kEmpty) {
+    return {State::kWaiting,
+            node.maybe_short
+                ? "this node has lost data on its disk, and needs a leader to repair it"
+                : "this node has not received its cluster's data yet",
+            node.leader == raft::kNoNode ? Advice::kRecover : Advice::kNone};
+  }
+  return {};
+}
+
+}  // namespace kiwi::identity

@@ -1,0 +1,135 @@
+// The durable Raft log, independent of its engine. This class validates mutations and serves reads; an engine adds the
+// disk access (open_log.h opens one). The newest entries stay in memory, so that the applier and healthy followers
+// never read the disk. This class encrypts entries before any engine sees them, and keeps them unencrypted in memory
+// (entry_cipher.h).
+//
+// Threads: as for Storage. Sync() may run concurrently with one mutation, and covers every write
+// that returned before the call. Reads of recent entries, and all other const methods, take one
+// short mutex. Reads of older entries use the disk, and truncation and compaction wait for them.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/function_ref.h"
+#include "base/mutex.h"
+#include "raft/core/storage.h"
+#include "raft/log/entry_cipher.h"
+#include "raft/log/log_record.h"
+#include "raft/log/log_state.h"
+#include "storage/kv/backend.h"
+
+namespace kiwi::raft {
+
+class DurableLog : public Storage {
+ public:
+  Result<InitialState> GetInitialState() const final;
+  Result<std::vector<Entry>> Entries(LogIndex lo, LogIndex hi, uint64_t max_bytes) const final;
+  Result<Term> TermAt(LogIndex index) const final;
+  LogIndex FirstIndex() const final;
+  LogIndex LastIndex() const final;
+  Result<std::vector<Entry>> ConfChanges(LogIndex from) const final;
+  Result<SnapshotMeta> GetSnapshot() const final;
+
+  // An empty batch writes nothing, but syncs if batch.sync is set.
+  Status Write(const LogBatch& batch) final;
+  // Durable on return.
+  Status CreateSnapshot(const SnapshotMeta& meta) final;
+  // May return without a sync, so the compacted entries may reappear after a crash.
+  Status Compact(LogIndex index) final;
+  uint64_t SizeBytes() const final;
+  uint64_t BytesOnDisk(LogIndex lo, LogIndex hi, uint64_t max_bytes) const final KIWI_EXCLUDES(mu_);
+  std::optional<Result<std::vector<Entry>>> TryEntries(LogIndex lo, LogIndex hi,
+                                                       uint64_t max_bytes) const final;
+
+  // Releases the disk space and memory of compacted entries. Blocks on the disk, so call it from a
+  // background thread. May run concurrently with all other methods.
+  virtual Status ReleaseSpace() = 0;
+  // Releases the space of all compacted entries, even if an engine must rewrite its files for that.
+  virtual Status ReleaseAllSpace() = 0;
+
+  // Makes the log writable again once the cause of an error is gone. Checks that the disk is writable, and rereads the
+  // log as at startup. Earlier writes are present. The failed mutation took effect completely or not at all, so the
+  // owner must read the state again. Returns kCorruption if the disk has lost acknowledged entries. Counts as a
+  // mutation.
+  Status Resume();
+
+  // Rereads the log from the disk, and returns kCorruption if it is damaged. May run concurrently
+  // with all other methods. Reports the bytes read to `pace`, which may wait, or end the call by
+  // returning an error.
+  using Pace = FunctionRef<Status(uint64_t bytes)>;
+  virtual Status Verify(Pace pace) const;
+  // Rewrites the log, to get rid of damaged files or old keys. Drops the entries that the durable `checkpoint` covers,
+  // up to `drop_max`, and writes the rest under the current key. Durable on return, and counts as a mutation. Returns
+  // kCorruption if a remaining entry is damaged too.
+  Status Renew(const SnapshotMeta& checkpoint, LogIndex drop_max = kNoLimit);
+
+  // Returns the payload bytes of the entries that are kept in memory.
+  uint64_t CachedBytes() const KIWI_EXCLUDES(mu_) {
+    MutexLock lock(mu_);
+    return state_.cache_bytes();
+  }
+  virtual storage::Stats GetStats() const = 0;
+  virtual std::string_view EngineName() const = 0;
+
+ protected:
+  DurableLog(uint64_t cache_bytes, std::shared_ptr<const storage::Keyring> keys)
+      : cache_bytes_(cache_bytes), keys_(std::move(keys)), state_(cache_bytes) {}
+  // Reads the log from the disk for the first time. An engine calls it once.
+  Status Load();
+  template <typename Function>
+  void WithState(Function function) const KIWI_EXCLUDES(mu_) {
+    MutexLock lock(mu_);
+    function(state_);
+  }
+
+ private:
+  // --- The engine's part ---
+  // The non-const methods below run one at a time. Those that remove entries never run concurrently with ReadStored.
+
+  // Reads and checks the whole log into *state, which is empty.
+  virtual Status Recover(LogState* state) = 0;
+  // Makes the disk writable again after an error. Recover() follows.
+  virtual Status ResumeDisk() = 0;
+  // Writes a validated batch. `first` and `last` are the log's bounds before it.
+  virtual Status Store(const LogBatch& batch, const LogState::Plan& plan, LogIndex first,
+                       LogIndex last) = 0;
+  virtual Status StoreSnapshot(const SnapshotMeta& meta) = 0;
+  // Removes the entries from `first` to base.index, inclusive, and stores the new base.
+  virtual Status StoreBase(const LogBase& base, LogIndex first) = 0;
+  // Replaces the stored log with `state` and its `entries`. `first` is the old first index.
+  virtual Status StoreAnew(const LogState& state, const std::vector<Entry>& entries,
+                           LogIndex first) = 0;
+  // Reads the entries in [lo, end), all of which exist, and appends them to *entries.
+  virtual Status ReadStored(LogIndex lo, LogIndex end, std::vector<Entry>* entries) const = 0;
+
+  // RecoverUnsealed calls Recover and decrypts the entries. StoreSealed encrypts them and calls Store.
+  Status RecoverUnsealed(LogState* state);
+  Status StoreSealed(const LogBatch& batch, const LogState::Plan& plan, LogIndex first,
+                     LogIndex last) KIWI_EXCLUDES(mu_);
+  // Returns nullopt unless all of the entries are in memory.
+  std::optional<Result<std::vector<Entry>>> CachedEntries(LogIndex lo, LogIndex hi,
+                                                          uint64_t max_bytes) const
+      KIWI_EXCLUDES(mu_);
+  Result<std::vector<Entry>> StoredEntries(LogIndex lo, LogIndex hi, uint64_t max_bytes) const
+      KIWI_REQUIRES_SHARED(rewrite_mu_) KIWI_EXCLUDES(mu_);
+  Status NoteRemoval(Status status, LogIndex removes_from);
+
+  const uint64_t cache_bytes_;
+  const std::shared_ptr<const storage::Keyring> keys_;
+  EntrySealer sealer_{keys_.get()};  // Used only by the mutating thread.
+  // First entry that a failed mutation may have removed. Used only by the mutating thread.
+  LogIndex uncertain_from_ = kNoLimit;
+
+  // Taken before mu_. Exclusive while existing entries are deleted or replaced, both on the disk and in state_. Shared
+  // while entries are read from the disk, so that the disk matches state_.
+  mutable SharedMutex rewrite_mu_;
+  mutable Mutex mu_;
+  LogState state_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::raft

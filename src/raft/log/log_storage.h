@@ -1,0 +1,69 @@
+// The durable Raft log on a storage backend of its own (RocksDB, LevelDB or memory). Each Write() is
+// one backend batch.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "raft/log/durable_log.h"
+#include "storage/kv/backend.h"
+
+namespace kiwi::raft {
+
+struct LogStorageOptions {
+  // Maximum payload bytes of the newest entries kept in memory. The last entry is kept whatever its
+  // size.
+  uint64_t cache_bytes = uint64_t{16} << 20;
+  std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
+};
+
+class LogStorage final : public DurableLog {
+ public:
+  // Opens the log, and checks every entry: checksums, contiguity, terms, and that all entries exist which the hard
+  // state or the snapshot requires. kCorruption names the index or the key. The backend must hold nothing else, and
+  // must outlive the log.
+  static Result<std::unique_ptr<LogStorage>> Open(storage::Backend* backend,
+                                                  const LogStorageOptions& options = {});
+  // Opens and checks the log like the other overload, but takes ownership of the backend.
+  static Result<std::unique_ptr<LogStorage>> Open(std::unique_ptr<storage::Backend> backend,
+                                                  const LogStorageOptions& options = {});
+
+  Status Sync() override { return backend_->Sync(); }
+  Status ReleaseSpace() override { return backend_->Flush(); }
+  Status ReleaseAllSpace() override { return backend_->Compact(); }
+  storage::Stats GetStats() const override { return backend_->GetStats(); }
+  std::string_view EngineName() const override { return backend_->Name(); }
+
+ private:
+  LogStorage(storage::Backend* backend, const LogStorageOptions& options);
+
+  Status Recover(LogState* state) override;
+  Status ResumeDisk() override { return backend_->Resume(); }
+  Status Store(const LogBatch& batch, const LogState::Plan& plan, LogIndex first,
+               LogIndex last) override;
+  Status StoreSnapshot(const SnapshotMeta& meta) override;
+  Status StoreBase(const LogBase& base, LogIndex first) override;
+  Status StoreAnew(const LogState& state, const std::vector<Entry>& entries,
+                   LogIndex first) override;
+  Status ReadStored(LogIndex lo, LogIndex end, std::vector<Entry>* entries) const override;
+
+  Status RecoverRecords(LogState* state) const;
+  Status RecoverEntries(LogState* state) const;
+  Result<bool> ReadRecord(std::string_view key, std::string* value) const;
+  // Writes batch_ and clears it.
+  Status WriteBatch(bool sync);
+  void PutEntry(const Entry& entry);
+  template <typename Record>
+  void PutRecord(std::string_view key, const Record& record);
+
+  storage::Backend* const backend_;
+  std::unique_ptr<storage::Backend> owned_;  // null if the caller owns backend_
+
+  // Reused to avoid allocations. Only the mutating thread uses it.
+  std::unique_ptr<storage::WriteBatch> batch_;
+};
+
+}  // namespace kiwi::raft

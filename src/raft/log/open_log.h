@@ -1,0 +1,28 @@
+// Opens the durable log with the engine that the configuration names.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+
+#include "base/status.h"
+#include "raft/log/durable_log.h"
+#include "storage/kv/backend.h"
+
+namespace kiwi::raft {
+
+struct OpenLogOptions {
+  // `name` is the engine: segments, or a storage backend.
+  storage::BackendOptions backend;
+  uint64_t cache_bytes = uint64_t{16} << 20;    // payload bytes of the newest entries in memory
+  uint64_t segment_bytes = uint64_t{16} << 20;  // size of a file of the engine `segments`
+  // Set if the folder has held a log before. The engine `segments` then returns kCorruption instead
+  // of creating a new one.
+  bool must_exist = false;
+  std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
+};
+
+// Creates the folder if it is missing. kConfig: there is no such engine, or the folder holds a log of
+// another one. Other errors as for SegmentLog::Open and storage::OpenBackend.
+Result<std::unique_ptr<DurableLog>> OpenLog(const OpenLogOptions& options);
+
+}  // namespace kiwi::raft

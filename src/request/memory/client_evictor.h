@@ -1,0 +1,40 @@
+// Enforces maxmemory-clients by closing the clients that hold the most memory.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+
+#include "clients/connection/client_registry.h"
+#include "clients/connection/client_settings.h"
+#include "config/option.h"
+#include "request/maxmemory.h"
+#include "request/stats.h"
+
+namespace kiwi::memory {
+
+// Thread-safe.
+class ClientEvictor {
+ public:
+  // The collaborators must outlive every call.
+  ClientEvictor(connection::ClientRegistry* registry, connection::ClientSettings* settings,
+                const request::MemoryLimiter* memory, request::Stats* stats)
+      : registry_(registry), settings_(settings), memory_(memory), stats_(stats) {}
+
+  // Takes a size in bytes, or a percentage of maxmemory as a negative number. 0 means no limit.
+  void SetLimit(int64_t limit);
+  void RunCycle();
+
+ private:
+  // Gives the sessions the limit in bytes, so that they can enforce it between two cycles.
+  void PublishLimit();
+
+  connection::ClientRegistry* const registry_;
+  connection::ClientSettings* const settings_;
+  const request::MemoryLimiter* const memory_;
+  request::Stats* const stats_;
+  std::atomic<int64_t> limit_{0};
+};
+
+config::Rows ClientEvictorRows(int64_t& limit);
+
+}  // namespace kiwi::memory

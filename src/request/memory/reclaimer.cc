@@ -1,0 +1,201 @@
+#include "request/memory/reclaimer.h"
+
+#include <algorithm>
+#include <unordered_map>
+#include <utility>
+
+#include "commands/core/expiry_args.h"
+#include "keyspace/body.h"
+#include "keyspace/uploads.h"
+#include "request/internal_write.h"
+#include "request/thread_state.h"
+#include "request/upload.h"
+
+namespace kiwi::memory {
+namespace {
+
+// Maximum number of expired keys and fields per round, so that a round delays clients by a few milliseconds at
+// most.
+constexpr size_t kRoundSize = 8192;
+constexpr size_t kRecordKeysMax = 256;
+constexpr size_t kRecordBytesMax = 1 << 20;
+
+// Estimates the bytes that removing `expired` will free. The caller holds the stripes of the keys.
+uint64_t BytesOf(keyspace::Keyspace& keyspace,
+                 std::span<const keyspace::Keyspace::ExpiredKey> expired) {
+  const keyspace::AccessContext before_expiry{.now_ms = 0};
+  uint64_t bytes = 0;
+  for (const auto& key : expired) {
+    const keyspace::Object* const object =
+        keyspace::Db(keyspace, key.db, before_expiry).FindNoTouch(key.key);
+    if (object == nullptr) continue;
+    bytes += key.fields == 0 ? object->memory_bytes()
+                             : object->memory_bytes() / object->body()->size() * key.fields;
+  }
+  return bytes;
+}
+
+// Returns the fraction of the stripe's keys with a TTL that are listed in `expired`. The caller holds the stripe.
+double StaleShare(keyspace::Keyspace& keyspace, int stripe,
+                  std::span<const keyspace::Keyspace::ExpiredKey> expired) {
+  const auto keys = std::ranges::count_if(expired, [](const auto& key) { return key.fields == 0; });
+  if (keys == 0) return 0;
+  return metrics::Ratio(static_cast<uint64_t>(keys), keyspace.CountKeys(stripe, /*expiring=*/true));
+}
+
+}  // namespace
+
+// One round of removals. Each proposed write holds a reference, so the destructor runs, and may schedule the next
+// round, when the last write is applied or has failed.
+struct Reclaimer::Round {
+  explicit Round(Reclaimer* reclaimer) : owner(*reclaimer) {}
+  ~Round() {
+    // Continue only if this round removed something. Otherwise another round would only fill the log.
+    if (!more || !progress || owner.paused_() || !owner.task_.Schedule()) owner.busy_ = false;
+  }
+
+  void Note(const request::WriteResult& reply) {
+    if (reply.ok() && reply->count != 0) progress = true;
+  }
+
+  Reclaimer& owner;
+  bool more = false;
+  uint64_t expired_bytes = 0;  // Computed only if the round also evicts.
+  std::atomic<bool> progress{false};
+};
+
+Reclaimer::Reclaimer(request::Engine* engine, request::ReadPath* reads, request::Evictor* evictor,
+                     scheduler::PriorityChannel* channel, std::function<bool()> paused)
+    : node_(engine->node()),
+      keyspace_(engine->keyspace()),
+      reads_(*reads),
+      evictor_(*evictor),
+      paused_(std::move(paused)),
+      task_(channel, scheduler::Priority::kHigh, scheduler::Affinity::kWorkerOnly,
+            [this](scheduler::UniqueTask& task) {
+              task.Rearm();
+              Run();
+            }) {}
+
+void Reclaimer::Tick() {
+  if (paused_()) return;
+  if (!node_.is_leader() || node_.storage_failed()) {
+    stale_percent_ = 0;
+    return reads_.NoneExpiredLeft();
+  }
+  if (evictor_.OverLimit()) return Wake();
+  if (busy_.exchange(true)) return;
+  evicts_ = false;
+  Run();
+}
+
+void Reclaimer::Wake() {
+  if (busy_.load(std::memory_order_relaxed) || paused_() || busy_.exchange(true)) return;
+  evicts_ = true;
+  task_.Schedule();
+}
+
+void Reclaimer::Run() {
+  const auto round = std::make_shared<Round>(this);
+  if (paused_() || node_.storage_failed()) return;
+  round->more = expires_ && node_.is_leader() && Expire(round);
+  // Evict live keys only when no expired ones are left.
+  if (evicts_ && !round->more)
+    round->more = evictor_.EvictAhead(
+        round->expired_bytes, [round](const request::WriteResult& reply) { round->Note(reply); });
+  node_.Kick(request::ThreadMayBlock());  // One kick, so all proposals share one log sync.
+}
+
+bool Reclaimer::Expire(const RoundRef& round) {
+  const int64_t now_ms = node_.running_clock().WallMs();  // The applier checks the time again.
+  if (node_.proposer().holds_bulk()) bulk_held_ms_ = now_ms;
+  const bool pieces_may_come =
+      now_ms - bulk_held_ms_ > keyspace::Uploads::kPatienceMs && node_.ReadAllowed();
+  std::vector<keyspace::Keyspace::ExpiredKey> expired;
+  std::vector<std::string> abandoned;
+  size_t taken = 0;
+  bool skipped = false;
+  int visited = 0;
+  double stale_shares = 0;
+  for (int i = 0; i < keyspace::kStripeCount && taken < kRoundSize; ++i) {
+    const int stripe = std::exchange(next_stripe_, (next_stripe_ + 1) % keyspace::kStripeCount);
+    expired.clear();
+    {
+      const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::Of(stripe),
+                                      keyspace::LockMode::kSharedBriefly,
+                                      request::ThreadMayBlock());
+      skipped = skipped || !lock.held();
+      if (!lock.held()) continue;
+      keyspace_.CollectExpired(stripe, now_ms, kRoundSize - taken, &expired);
+      ++visited;
+      stale_shares += StaleShare(keyspace_, stripe, expired);
+      if (evicts_) round->expired_bytes += BytesOf(keyspace_, expired);
+      if (pieces_may_come) keyspace_.uploads().FindAbandoned(stripe, now_ms, &abandoned);
+    }
+    for (const auto& key : expired) taken += std::max<size_t>(key.fields, 1);
+    const auto hashes =
+        std::ranges::stable_partition(expired, [](const auto& key) { return key.fields == 0; });
+    ProposeKeys({expired.begin(), hashes.begin()}, round);
+    ProposeFields(hashes, round);
+  }
+  if (taken == 0 && !skipped) reads_.NoneExpiredLeft();
+  for (const std::string& id : abandoned) request::Upload::Drop(node_, id);
+  if (visited > 0) stale_percent_ = 0.95 * stale_percent_ + 0.05 * 100 * stale_shares / visited;
+  if (taken >= kRoundSize) ++full_rounds_;
+  return taken >= kRoundSize;
+}
+
+void Reclaimer::ProposeKeys(std::span<keyspace::Keyspace::ExpiredKey> expired,
+                            const RoundRef& round) {
+  std::unordered_map<int, std::vector<std::string>> by_db;
+  size_t bytes = 0;
+  for (auto& key : expired) {
+    auto& args = by_db[key.db];
+    if (args.empty()) args.emplace_back(commands::kExpireCommand);
+    bytes += key.key.size();
+    args.push_back(std::move(key.key));
+    if (bytes < kRecordBytesMax && args.size() <= kRecordKeysMax) continue;
+    for (const auto& [db, full] : std::exchange(by_db, {})) Propose(db, full, round);
+    bytes = 0;
+  }
+  for (const auto& [db, args] : by_db) Propose(db, args, round);
+}
+
+void Reclaimer::ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey> hashes,
+                              const RoundRef& round) {
+  struct Write {
+    std::vector<std::string> args = {std::string(commands::kExpireFieldsCommand)};
+    size_t room = commands::kExpiredFieldsMax;
+  };
+  std::unordered_map<int, Write> by_db;
+  size_t bytes = 0;
+  for (const auto& hash : hashes) {
+    for (size_t left = hash.fields; left > 0 && bytes < kRecordBytesMax; bytes += hash.key.size()) {
+      Write& write = by_db[hash.db];
+      const size_t taken = std::min(left, write.room);
+      write.args.push_back(hash.key);
+      write.room -= taken;
+      left -= taken;
+      if (write.room > 0) continue;
+      Propose(hash.db, write.args, round);
+      by_db.erase(hash.db);
+    }
+  }
+  for (const auto& [db, write] : by_db) Propose(db, write.args, round);
+}
+
+void Reclaimer::Propose(int db, const std::vector<std::string>& args, const RoundRef& round) {
+  request::InternalWrite::Propose(
+      node_, scheduler::Priority::kNormal, db, args,
+      [round](const request::WriteResult& reply) { round->Note(reply); });
+}
+
+void Reclaimer::AddStats(metrics::Report& out) const {
+  const metrics::Rows rows(out, metrics::kInfoStats);
+  rows.Field("expired_stale_perc", stale_percent_.load());
+  // Counts the rounds that hit kRoundSize. Redis counts the cycles that hit its time limit.
+  rows.Resettable("expired_time_cap_reached_count", full_rounds_.load());
+  rows.Zeros({"expire_cycle_cpu_milliseconds"});
+}
+
+}  // namespace kiwi::memory

@@ -1,0 +1,67 @@
+// Removes expired keys and fields, evicts keys before writes reach maxmemory, and drops abandoned uploads
+// (docs/decisions/024-eviction.md). The removals go through the log, so all nodes agree.
+//
+// The Reclaimer works in rounds, each of which proposes a bounded number of removals. While work remains, the next
+// round begins as soon as the last one is applied.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "base/metrics/report.h"
+#include "base/scheduler/unique_task.h"
+#include "request/engine.h"
+#include "request/maxmemory.h"
+#include "request/read_path.h"
+
+namespace kiwi::memory {
+
+// Thread-safe. No method blocks.
+class Reclaimer {
+ public:
+  // The collaborators must outlive every call. No round begins while `paused` returns true.
+  Reclaimer(request::Engine* engine, request::ReadPath* reads, request::Evictor* evictor,
+            scheduler::PriorityChannel* channel, std::function<bool()> paused);
+
+  // Begins a round on the leader, unless one is under way. Call it ten times a second.
+  void Tick();
+  // Starts an eviction round on a worker. Call it when an admitted write brings the memory near maxmemory.
+  void Wake();
+  void SetActiveExpire(bool on) { expires_ = on; }
+  void AddStats(metrics::Report& out) const;
+
+ private:
+  struct Round;
+  using RoundRef = std::shared_ptr<Round>;
+
+  void Run();
+  // Proposes the removal of expired keys and fields. Returns true if it hit kRoundSize, so more may remain.
+  bool Expire(const RoundRef& round);
+  // Proposes the removal of the keys in `expired`, in writes of bounded size per database. Moves the key names out.
+  void ProposeKeys(std::span<keyspace::Keyspace::ExpiredKey> expired, const RoundRef& round);
+  // Proposes as many writes as the expired fields of these hashes need.
+  void ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey> hashes, const RoundRef& round);
+  void Propose(int db, const std::vector<std::string>& args, const RoundRef& round);
+
+  raft::Node& node_;
+  keyspace::Keyspace& keyspace_;
+  request::ReadPath& reads_;
+  request::Evictor& evictor_;
+  const std::function<bool()> paused_;
+  scheduler::UniqueTask task_;
+  std::atomic<bool> expires_{true};
+  std::atomic<double> stale_percent_{
+      0};  // Moving average of the share of expired keys among those with a TTL.
+  std::atomic<uint64_t> full_rounds_{0};
+  std::atomic<bool> busy_{false};  // A round is queued or under way, and owns the following fields.
+  bool evicts_ = false;
+  int next_stripe_ = 0;
+  int64_t bulk_held_ms_ = 0;  // last time that the proposer held back upload pieces
+};
+
+}  // namespace kiwi::memory

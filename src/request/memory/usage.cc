@@ -1,0 +1,149 @@
+#include "request/memory/usage.h"
+
+#include <malloc.h>
+#include <sys/sysinfo.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cstddef>
+#include <cstring>
+#include <fstream>
+#include <string>
+
+#include "storage/fs/filesystem.h"
+
+// Null unless jemalloc is linked in. Sanitizer builds and kiwi-ctl do not use it.
+extern "C" {
+[[gnu::weak]] int mallctl(const char* name, void* old, size_t* old_length, void* fresh,
+                          size_t fresh_length);
+[[gnu::weak]] void* mallocx(size_t size, int flags);
+[[gnu::weak]] void dallocx(void* block, int flags);
+[[gnu::weak]] void malloc_stats_print(void (*write)(void*, const char*), void* opaque,
+                                      const char* options);
+}
+
+namespace kiwi::memory {
+namespace {
+
+template <typename T>
+T Read(const char* name) {
+  T value{};
+  size_t length = sizeof(value);
+  return mallctl(name, &value, &length, nullptr, 0) == 0 ? value : T{};
+}
+
+}  // namespace
+
+AllocatorStats ReadAllocator() {
+  AllocatorStats stats;
+  if (mallctl == nullptr) {
+    const struct mallinfo2 info = mallinfo2();
+    stats.name = "libc";
+    stats.allocated = info.uordblks + info.hblkhd;
+    stats.active = stats.allocated;
+    stats.resident = info.arena + info.hblkhd;
+    return stats;
+  }
+  uint64_t epoch = 1;
+  size_t length = sizeof(epoch);
+  mallctl("epoch", &epoch, &length, &epoch, length);  // Refreshes the statistics.
+  const std::string version = Read<const char*>("version") ? Read<const char*>("version") : "";
+  stats.name = "jemalloc-" + version.substr(0, version.find('-'));
+  stats.allocated = Read<size_t>("stats.allocated");
+  stats.active = Read<size_t>("stats.active");
+  stats.resident = Read<size_t>("stats.resident");
+  return stats;
+}
+
+void* MoveIfSparse(void* block, size_t size) {
+  // MALLOCX_TCACHE_NONE: bypass the thread cache, which would reuse the freed blocks of the sparse slabs.
+  constexpr int kNoThreadCache = 1 << 8;
+  struct {
+    size_t free_regions;
+    size_t regions;
+    size_t bytes;
+  } slab{};
+  size_t length = sizeof(slab);
+  if (mallctl == nullptr ||
+      mallctl("experimental.utilization.batch_query", &slab, &length, static_cast<void*>(&block),
+              sizeof(block)) != 0 ||
+      slab.free_regions * 4 <= slab.regions)
+    return block;
+  void* const moved = mallocx(size, kNoThreadCache);
+  if (moved == nullptr) return block;
+  std::memcpy(moved, block, size);
+  dallocx(block, kNoThreadCache);
+  return moved;
+}
+
+void RestartAllocatorThreads() {
+  bool on = true;
+  if (mallctl != nullptr) mallctl("background_thread", nullptr, nullptr, &on, sizeof(on));
+}
+
+std::string ReadAllocatorReport() {
+  std::string report;
+  if (malloc_stats_print != nullptr) {
+    malloc_stats_print(
+        [](void* out, const char* text) { static_cast<std::string*>(out)->append(text); }, &report,
+        "");
+  }
+  return report;
+}
+
+namespace {
+
+// Lowers *limit to the smallest value of `file` in the cgroup `group` and its ancestors. "max" means no limit.
+void ApplyLimits(const std::string& mount, std::string group, const char* file,
+                 std::optional<uint64_t>* limit) {
+  for (;; group = storage::ParentPath(group)) {
+    if (uint64_t bytes = 0; std::ifstream(mount + group + "/" + file) >> bytes) {
+      *limit = std::min(bytes, limit->value_or(bytes));
+    }
+    if (group.size() <= 1) return;
+  }
+}
+
+}  // namespace
+
+uint64_t ResidentBytes() {
+  std::ifstream statm("/proc/self/statm");
+  uint64_t size = 0;
+  uint64_t resident = 0;
+  statm >> size >> resident;
+  return resident * static_cast<uint64_t>(sysconf(_SC_PAGESIZE));
+}
+
+uint64_t PhysicalBytes() {
+  struct sysinfo system{};
+  sysinfo(&system);
+  return uint64_t{system.totalram} * system.mem_unit;
+}
+
+std::optional<uint64_t> AvailableBytes() {
+  std::ifstream meminfo("/proc/meminfo");
+  for (std::string word; meminfo >> word;) {
+    if (uint64_t kib = 0; word == "MemAvailable:" && meminfo >> kib) return kib * 1024;
+  }
+  return std::nullopt;
+}
+
+std::optional<uint64_t> CgroupLimitBytes(const std::string& root) {
+  std::optional<uint64_t> limit;
+  // Each line is "number:controllers:path". The hierarchy of cgroup v2 names no controllers.
+  std::ifstream groups(root + "/proc/self/cgroup");
+  std::string number;
+  std::string controllers;
+  std::string path;
+  while (std::getline(groups, number, ':') && std::getline(groups, controllers, ':') &&
+         std::getline(groups, path)) {
+    if (controllers.empty()) {
+      ApplyLimits(root + "/sys/fs/cgroup", path, "memory.max", &limit);
+    } else if (controllers == "memory") {
+      ApplyLimits(root + "/sys/fs/cgroup/memory", path, "memory.limit_in_bytes", &limit);
+    }
+  }
+  return limit;
+}
+
+}  // namespace kiwi::memory
