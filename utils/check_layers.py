@@ -66,9 +66,13 @@ def find_cycle(modules):
     return next(filter(None, (visit(name, []) for name in modules)), [])
 
 
+def top_folders(layers):
+    return [folder for folder in layers if "/" not in folder]
+
+
 def upward_rules(layers):
     """Yields a problem for each row that allows a top-level folder which is listed after the row's own."""
-    order = [folder for folder in layers if "/" not in folder]
+    order = top_folders(layers)
     for folder, allowed in layers.items():
         for name in allowed:
             if order.index(name.split("/")[0]) > order.index(folder.split("/")[0]):

@@ -1,10 +1,13 @@
 """Each check of `make check` notices the fault that it exists for."""
+import subprocess
+
 import pytest
 
 import check
 import check_clang
 import check_layers
 import check_links
+from testing import paths
 
 
 @pytest.fixture
@@ -105,3 +108,17 @@ def test_the_limit_counts_only_commands_that_have_not_passed(tmp_path, write, ca
     assert not runner.run(tasks, limit=2)
     assert "leaves out the 1 inputs" in capsys.readouterr().out
     assert runner.run(tasks, limit=2)
+
+
+def test_no_library_needs_a_symbol_from_a_later_one():
+    """The includes cannot show a function that one folder declares and a later folder defines."""
+    def symbols(folder, flag, kinds):
+        listing = subprocess.check_output(["nm", "--portability", flag, paths.build_dir / f"src/libkiwi_{folder}.a"],
+                                          text=True)
+        return {words[0] for words in map(str.split, listing.splitlines()) if len(words) > 1 and words[1] in kinds}
+
+    later = set()
+    for folder in reversed(check_layers.top_folders(check_layers.read_layers(check.ROOT / "utils/layers.txt"))):
+        assert not symbols(folder, "--undefined-only", "U") & later, f"{folder} depends on a later library"
+        later |= symbols(folder, "--defined-only", "BDRT")
+    assert later
