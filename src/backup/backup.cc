@@ -73,8 +73,8 @@ Status StageClone(const request::EngineOptions& options, const RestoreSource& so
   const Result<datadir::Identity> stored = datadir::ReadIdentity(options.dir);
   const bool pending = stored.ok() && stored->pending;
   // Nothing to do: an earlier start has restored the backup, and was interrupted while founding the cluster from it.
-  if (pending && stored->ticket.value().staged.starts_with(identity::kClonePrefix)) return {};
-  if (pending || !datadir::IsBlank(request::PlaceOf(options))) {
+  if (pending && stored->token.value().staged.starts_with(identity::kClonePrefix)) return {};
+  if (pending || !datadir::IsUninitialized(request::PlaceOf(options))) {
     return {StatusCode::kInvalidArgument,
             "a backup can only be restored into an empty data directory, and " + options.dir +
                 " is not empty. If an earlier restore has filled it, start kiwi-server --dir " +

@@ -411,12 +411,12 @@ Status JoinShardsOnce(const LocalClusterOptions& options, Clock* clock) {
   std::vector<std::string> create = std::move(others.front());
   others.erase(others.begin());
   create.insert(create.begin(), {"RAFT.CLUSTER", "INIT"});
-  ClusterClientOptions founder = ClientOptions(options, 0);
-  founder.nodes.resize(1);
+  ClusterClientOptions initial_member = ClientOptions(options, 0);
+  initial_member.nodes.resize(1);
   // RAFT.CLUSTER INIT restarts the node, so a broken connection is not an error.
-  const Result<Value> created = ClusterClient(founder, clock).SendToAny(create);
+  const Result<Value> created = ClusterClient(initial_member, clock).SendToAny(create);
   if (created.ok() && created->error) return {StatusCode::kInvalidArgument, created->text};
-  KIWI_RETURN_IF_ERROR(ClusterClient(founder, clock).Status(/*any=*/false).status());
+  KIWI_RETURN_IF_ERROR(ClusterClient(initial_member, clock).Status(/*any=*/false).status());
   DirectoryClient directory(ClientOptions(options, 0), clock, StopIsPending);
   KIWI_RETURN_IF_ERROR(JoinLocalShards(&directory, others));
   return WriteLocalLayout(options.dir, {.shards = options.shards, .nodes = options.nodes});

@@ -126,7 +126,7 @@ Status WriteDataLabel(const std::string& dir, const DataLabel& label) {
 }
 
 DataLabel NewDataLabel(const DataPlace& place) {
-  return {.incarnation = place.incarnation != 0 ? place.incarnation : EntropySeed() | 1,
+  return {.disk_id = place.disk_id != 0 ? place.disk_id : EntropySeed() | 1,
           .node_id = place.node_id,
           .log_engine = place.log_engine,
           .log_path = LabelledLogPath(place),
@@ -159,9 +159,9 @@ Status CheckLogPath(const DataPlace& place, const DataLabel& label) {
                             label.log_path.empty() ? DefaultLogPath(place.dir) : label.log_path));
 }
 
-Status CheckIncarnation(const DataPlace& place, const DataLabel& label, uint64_t incarnation) {
-  if (incarnation == label.incarnation) return {};
-  if (incarnation == 0) {
+Status CheckDiskId(const DataPlace& place, const DataLabel& label, uint64_t disk_id) {
+  if (disk_id == label.disk_id) return {};
+  if (disk_id == 0) {
     return {StatusCode::kCorruption, "the log in " + place.log_path + " has lost its contents"};
   }
   return Refuse(fmt::format(

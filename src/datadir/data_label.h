@@ -45,7 +45,7 @@ struct DataLabel {
   Phase phase = Phase::kBeginning;
   // The disk id. Encrypted files and entries are bound to it, so a forged label cannot pair a log
   // with the files of another directory.
-  uint64_t incarnation = 0;
+  uint64_t disk_id = 0;
   raft::NodeId node_id = raft::kNoNode;
   std::string log_engine;
   std::string log_path;  // absolute; empty: log under the data directory
@@ -57,8 +57,7 @@ struct DataLabel {
 
   bool Valid() const { return phase >= Phase::kBeginning && phase <= Phase::kQuarantining; }
   static auto Fields(auto& l) {
-    return std::tie(l.phase, l.incarnation, l.node_id, l.log_engine, l.log_path, l.repairing,
-                    l.keys);
+    return std::tie(l.phase, l.disk_id, l.node_id, l.log_engine, l.log_path, l.repairing, l.keys);
   }
   bool operator==(const DataLabel&) const = default;
 };
@@ -69,7 +68,7 @@ struct DataPlace {
   std::string log_path;
   std::string log_engine;
   raft::NodeId node_id = raft::kNoNode;
-  uint64_t incarnation = 0;  // disk id for new data; 0: a random one
+  uint64_t disk_id = 0;  // disk id for new data; 0: a random one
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
 };
 
@@ -96,7 +95,7 @@ Status CheckKeys(const DataPlace& place, const DataLabel& label);
 // Returns kConfig if the configuration names another log folder than the one that was last used.
 Status CheckLogPath(const DataPlace& place, const DataLabel& label);
 // Returns an error unless `incarnation`, which was read from the opened log, equals the label's.
-Status CheckIncarnation(const DataPlace& place, const DataLabel& label, uint64_t incarnation);
+Status CheckDiskId(const DataPlace& place, const DataLabel& label, uint64_t disk_id);
 // Sets the label's phase to kComplete, after which a missing log or state directory is an error and is not recreated.
 // Also stores the log's path.
 Status CompleteDataLabel(const DataPlace& place, DataLabel* label);

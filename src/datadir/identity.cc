@@ -23,15 +23,15 @@ namespace {
 
 constexpr SmallFileFormat kIdentityFormat{.name = "identity", .magic = "KIWI-ID"};
 
-using Commands = decltype(identity::Ticket::commands);
+using Commands = decltype(identity::JoinToken::commands);
 
 }  // namespace
 
 Identity IdentityFor(const identity::NodeView& node, raft::NodeId configured_id,
-                     const identity::Ticket& ticket) {
-  const raft::NodeId id = identity::FindSeat(ticket, node)->node;
-  return {.disk = ticket.membership.Find(id)->incarnation,
-          .ticket = ticket,
+                     const identity::JoinToken& token) {
+  const raft::NodeId id = identity::FindReservation(token, node)->node;
+  return {.disk = token.membership.Find(id)->disk_id,
+          .token = token,
           .node_id = id,
           .configured_id = configured_id,
           .pending = true};
@@ -42,13 +42,13 @@ Result<Identity> ReadIdentity(const std::string& dir,
   const std::string path = dir + "/" + kIdentityFileName;
   KIWI_ASSIGN_OR_RETURN(const auto stored, kIdentityFormat.Read<Identity>(path, &ReadMirrored));
   Identity identity = stored.value_or(Identity());
-  if (!identity.ticket) return identity;
-  const Commands sealed = std::exchange(identity.ticket->commands, {});
+  if (!identity.token) return identity;
+  const Commands sealed = std::exchange(identity.token->commands, {});
   if (sealed.empty() || !keys) return identity;
   const Result<std::string> text =
       storage::UnsealText(keys, {storage::FileRole::kUsers, identity.disk}, sealed[0][0]);
   if (std::optional<Commands> commands = text.ok() ? Decode<Commands>(*text) : std::nullopt) {
-    identity.ticket->commands = *std::move(commands);
+    identity.token->commands = *std::move(commands);
   } else if (identity.pending) {
     return text.ok() ? Status(StatusCode::kCorruption, path) : text.status().WithContext(path);
   } else {
@@ -60,34 +60,34 @@ Result<Identity> ReadIdentity(const std::string& dir,
 
 Status WriteIdentity(const std::string& dir, Identity identity,
                      const std::shared_ptr<const storage::Keyring>& keys) {
-  if (identity.ticket && !identity.ticket->commands.empty()) {
+  if (identity.token && !identity.token->commands.empty()) {
     KIWI_ASSIGN_OR_RETURN(std::string sealed,
                           storage::SealText(keys, {storage::FileRole::kUsers, identity.disk},
-                                            Encode(identity.ticket->commands)));
-    identity.ticket->commands = {{std::move(sealed)}};
+                                            Encode(identity.token->commands)));
+    identity.token->commands = {{std::move(sealed)}};
   }
   return WriteMirrored(dir + "/" + kIdentityFileName, kIdentityFormat.Pack(identity));
 }
 
-bool IsBlank(const DataPlace& place) {
+bool IsUninitialized(const DataPlace& place) {
   const std::string label = place.dir + "/" + kDataLabelFileName;
   return !storage::Exists(label) && !storage::Exists(label + kMirrorSuffix) &&
          ListStateDirs(place.dir).empty() && !HoldsFiles(place.log_path);
 }
 
-Status ClearForTicket(const DataPlace& place, const Identity& identity) {
+Status ClearForToken(const DataPlace& place, const Identity& identity) {
   const Result<std::optional<DataLabel>> read = ReadDataLabel(place.dir);
   // With neither a label nor a state there is nothing to clear. A log here must be another node's, because a label is
   // written before its log and removed after it. ClaimData refuses such a log.
   if (read.ok() && !*read && ListStateDirs(place.dir).empty()) return {};
   if (!read.ok() && read.status().code() != StatusCode::kCorruption) return read.status();
   DataLabel label = NewDataLabel(place);
-  label.incarnation = 0;
+  label.disk_id = 0;
   if (read.ok() && *read) label = **read;
   // Never touch the files in a log folder that was configured by mistake.
   if (HoldsFiles(place.log_path)) KIWI_RETURN_IF_ERROR(CheckLogPath(place, label));
   // Quarantine only older data. Data that already have the new disk id are leftovers of an interrupted start.
-  if (label.incarnation != identity.disk) {
+  if (label.disk_id != identity.disk) {
     if (label.phase != DataLabel::Phase::kQuarantining)
       KIWI_RETURN_IF_ERROR(BeginQuarantine(place, "the disk has taken a new ticket", &label));
     KIWI_RETURN_IF_ERROR(MoveToQuarantine(place));

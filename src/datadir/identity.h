@@ -1,4 +1,4 @@
-// Files that record a disk's membership in a cluster. The identity file holds the identity::Ticket that admitted the
+// Files that record a disk's membership in a cluster. The identity file holds the identity::JoinToken that admitted the
 // disk, and whether a recovery has barred it (docs/formats.md, "Identity"). The staged file is a backup from which a
 // cloned or recovered cluster can start. The caller must hold the directory's lock to change anything.
 #pragma once
@@ -23,44 +23,44 @@ inline constexpr char kIdentityFileName[] = "identity";
 
 struct Identity {
   uint64_t disk = 0;
-  std::optional<identity::Ticket> ticket;  // A blank disk has none.
+  std::optional<identity::JoinToken> token;  // A blank disk has none.
   raft::NodeId node_id = raft::kNoNode;
   raft::NodeId configured_id = raft::kNoNode;  // raft.node-id when the ticket was taken.
   bool pending = false;  // The next start must set up the data for the ticket.
   std::optional<raft::LogIndex> first_commit;  // local commit index when the generation began
-  uint64_t barred_by = 0;
+  uint64_t fenced_by = 0;
 
-  bool donates() const { return ticket && ticket->donor == node_id; }
-  bool keeps_log() const { return donates() && ticket->staged.empty(); }
-  bool Valid() const { return ticket || !pending; }
+  bool donates() const { return token && token->donor == node_id; }
+  bool keeps_log() const { return donates() && token->staged.empty(); }
+  bool Valid() const { return token || !pending; }
   static auto Fields(auto& i) {
-    return std::tie(i.disk, i.ticket, i.node_id, i.configured_id, i.pending, i.first_commit,
-                    i.barred_by);
+    return std::tie(i.disk, i.token, i.node_id, i.configured_id, i.pending, i.first_commit,
+                    i.fenced_by);
   }
   bool operator==(const Identity&) const = default;
 };
 
-// Returns the identity with which `node` restarts to become a member through `ticket`. Requires that identity::FindSeat
+// Returns the identity with which `node` restarts to become a member through `ticket`. Requires that identity::FindReservation
 // finds the node in the ticket.
 Identity IdentityFor(const identity::NodeView& node, raft::NodeId configured_id,
-                     const identity::Ticket& ticket);
+                     const identity::JoinToken& token);
 
-// Returns an empty identity if there is no file. kCorruption names the file. Without `keys`, Ticket::commands is empty.
+// Returns an empty identity if there is no file. kCorruption names the file. Without `keys`, JoinToken::commands is empty.
 Result<Identity> ReadIdentity(const std::string& dir,
                               const std::shared_ptr<const storage::Keyring>& keys = nullptr);
-// Writes the identity file, and encrypts Ticket::commands in it, because they hold users and functions. Durable on
+// Writes the identity file, and encrypts JoinToken::commands in it, because they hold users and functions. Durable on
 // return. After a crash, either the old or the new file exists.
 Status WriteIdentity(
     const std::string& dir, Identity identity,
     const std::shared_ptr<const storage::Keyring>& keys = storage::Keyring::Plain());
 
 // Returns true if there is no data label, no state directory and no log at `place`.
-bool IsBlank(const DataPlace& place);
-// Empties `place` before a start carries out a pending identity::Ticket. Data with another disk id than identity.disk
+bool IsUninitialized(const DataPlace& place);
+// Empties `place` before a start carries out a pending identity::JoinToken. Data with another disk id than identity.disk
 // are moved to the quarantine (repair.h). Can be repeated after an interruption.
-Status ClearForTicket(const DataPlace& place, const Identity& identity);
+Status ClearForToken(const DataPlace& place, const Identity& identity);
 
-// A backup that waits in the data directory to become the data of a cloned or recovered cluster (Ticket::staged). Not
+// A backup that waits in the data directory to become the data of a cloned or recovered cluster (JoinToken::staged). Not
 // thread-safe. All methods wait for the disk.
 class StagedFile {
  public:

@@ -15,16 +15,14 @@ constexpr SmallFileFormat kSummaryFormat{.name = "log summary", .magic = "KIWI-S
 
 }  // namespace
 
-storage::Binding LogSummary::users_binding() const {
-  return {storage::FileRole::kUsers, incarnation};
-}
+storage::Binding LogSummary::users_binding() const { return {storage::FileRole::kUsers, disk_id}; }
 
-Result<LogSummary> ReadLogSummary(const std::string& dir, uint64_t incarnation) {
+Result<LogSummary> ReadLogSummary(const std::string& dir, uint64_t disk_id) {
   const auto read = kSummaryFormat.Read<LogSummary>(dir + "/" + kLogSummaryFileName);
   if (!read.ok() && read.status().code() != StatusCode::kCorruption) return read.status();
   const std::optional<LogSummary> summary = read.ok() ? *read : std::nullopt;
-  if (summary && summary->incarnation == incarnation) return *summary;
-  return LogSummary{.incarnation = incarnation};
+  if (summary && summary->disk_id == disk_id) return *summary;
+  return LogSummary{.disk_id = disk_id};
 }
 
 Status WriteLogSummary(const std::string& dir, const LogSummary& summary) {

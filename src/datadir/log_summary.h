@@ -25,7 +25,7 @@ namespace kiwi::datadir {
 inline constexpr char kLogSummaryFileName[] = "log-summary";
 
 struct LogSummary {
-  uint64_t incarnation = 0;    // identifies the log
+  uint64_t disk_id = 0;        // identifies the log
   raft::LogIndex durable = 0;  // last entry known to be committed and durable
   raft::Membership membership;
   // The ACL users (commands::EncodeUsers, then storage::SealText), or empty. A node that has lost its data
@@ -37,14 +37,14 @@ struct LogSummary {
 
   storage::Binding users_binding() const;
   static auto Fields(auto& s) {
-    return std::tie(s.incarnation, s.durable, s.users_index, s.membership, s.users, s.users_term);
+    return std::tie(s.disk_id, s.durable, s.users_index, s.membership, s.users, s.users_term);
   }
   bool operator==(const LogSummary&) const = default;
 };
 
 // Returns an empty summary if the file is missing, is damaged or describes another log, because the
 // summary is optional.
-Result<LogSummary> ReadLogSummary(const std::string& dir, uint64_t incarnation);
+Result<LogSummary> ReadLogSummary(const std::string& dir, uint64_t disk_id);
 // Durable on return. After a crash, either the old or the new summary exists.
 Status WriteLogSummary(const std::string& dir, const LogSummary& summary);
 

@@ -103,7 +103,7 @@ Result<bool> BeginRepair(const DataPlace& place, const Damage& damage) {
            "peers to={}/{} error=\"{}\"",
            place.dir, kQuarantineDir, damage.error.message());
   KIWI_RETURN_IF_ERROR(BeginQuarantine(place, damage.error.message(), &label));
-  KIWI_ASSIGN_OR_RETURN(LogSummary summary, ReadLogSummary(place.dir, label.incarnation));
+  KIWI_ASSIGN_OR_RETURN(LogSummary summary, ReadLogSummary(place.dir, label.disk_id));
   summary.durable = 0;
   summary.membership = damage.membership;
   KIWI_RETURN_IF_ERROR(WriteLogSummary(place.dir, summary));

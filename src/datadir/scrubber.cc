@@ -162,7 +162,7 @@ void Scrubber::ScrubSmallFiles() {
     }
   }
   MutexLock lock(summary_mu_);
-  const Result<LogSummary> stored = ReadLogSummary(parts_.dir, summary_.incarnation);
+  const Result<LogSummary> stored = ReadLogSummary(parts_.dir, summary_.disk_id);
   if (stored.ok() && *stored != summary_) (void)WriteLogSummary(parts_.dir, summary_);
 }
 

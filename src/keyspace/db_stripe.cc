@@ -176,10 +176,10 @@ bool DbStripe::VisitInOrder(const Leaf& leaf, uint64_t from,
 bool DbStripe::ForEachInSlot(uint16_t slot, uint64_t from,
                              FunctionRef<bool(const Object&)> visit) const {
   if (table(slot).count() == 0) return true;
-  bool go_on = true;
+  bool proceed = true;
   table(slot).ForEachLeaf(
-      from, [&](uint64_t, const Leaf& leaf) { return go_on = VisitInOrder(leaf, from, visit); });
-  return go_on;
+      from, [&](uint64_t, const Leaf& leaf) { return proceed = VisitInOrder(leaf, from, visit); });
+  return proceed;
 }
 
 void DbStripe::ForEachInOrder(const SlotMask& without,

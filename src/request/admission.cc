@@ -28,7 +28,7 @@ using commands::Special;
 void ClientGate::Set(Source source, const identity::Condition& condition) {
   MutexLock lock(mu_);
   conditions_[source] = condition;
-  if (!barred()) barred_ms_ = SystemClock().MonotonicNs() / 1'000'000;
+  if (!fenced()) fenced_ms_ = SystemClock().MonotonicNs() / 1'000'000;
   state_ = std::ranges::max_element(conditions_, {}, &identity::Condition::state)->state;
   checked_in_ = conditions_[kShard].state == identity::State::kServing;
 }

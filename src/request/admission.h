@@ -44,24 +44,24 @@ class ClientGate {
   identity::Condition condition() const KIWI_EXCLUDES(mu_);
   identity::State state() const { return state_.load(std::memory_order_relaxed); }
   bool open() const { return state() == identity::State::kServing; }
-  bool barred() const { return state() == identity::State::kBarred; }
+  bool fenced() const { return state() == identity::State::kFenced; }
   // Returns false while the source kShard closes the gate, that is, until this shard has checked in with the cluster.
   // Until then the whole shard may be an old copy whose ACL still has users that were deleted since.
   bool checked_in() const { return checked_in_.load(std::memory_order_relaxed); }
   // Returns true if the gate will not open soon, so a client should try another node.
-  bool hopeless() const { return state() >= identity::State::kBehind; }
+  bool hopeless() const { return state() >= identity::State::kNeedsRecovery; }
 
   // Returns true if the closed gate refuses the command. Call this only if open() is false.
   bool Refuses(const commands::Command& command) const {
-    return !command.Is(barred() ? commands::kStale : commands::kLoading);
+    return !command.Is(fenced() ? commands::kStale : commands::kLoading);
   }
   // Returns the error reply for refused commands. Client libraries wait and retry after LOADING.
   std::string Error() const { return "LOADING " + condition().ToString(); }
   // Returns true if a connection must be closed now, because it was opened before this node was barred from its
   // cluster. The client first gets kFarewellMs to receive the error. Both times are monotonic.
   bool EndsConnection(int64_t created_ms, int64_t now_ms) const {
-    const int64_t barred_ms = barred_ms_.load(std::memory_order_relaxed);
-    return barred() && created_ms <= barred_ms && now_ms - barred_ms > kFarewellMs;
+    const int64_t fenced_ms = fenced_ms_.load(std::memory_order_relaxed);
+    return fenced() && created_ms <= fenced_ms && now_ms - fenced_ms > kFarewellMs;
   }
 
  private:
@@ -69,7 +69,7 @@ class ClientGate {
 
   std::atomic<identity::State> state_{identity::State::kServing};
   std::atomic<bool> checked_in_{true};
-  std::atomic<int64_t> barred_ms_{0};
+  std::atomic<int64_t> fenced_ms_{0};
   mutable Mutex mu_;
   std::array<identity::Condition, kSources> conditions_ KIWI_GUARDED_BY(mu_);
 };

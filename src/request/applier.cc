@@ -214,9 +214,9 @@ Status Applier::Replay(ApplyPosition& position, std::string_view all) {
       // These records are a write that this node has forwarded to the leader. TakeForwarded returns its proposal only
       // once, so applying it must not stop halfway: leave it to a thread that may block.
       if (origin.node == node_id_ && may_block_ == MayBlock::kNo) return WouldWait();
-      raft::Proposal* const ours =
-          origin.node == node_id_ ? forwarded_->TakeForwarded(origin.incarnation, origin.sequence)
-                                  : nullptr;
+      raft::Proposal* const ours = origin.node == node_id_
+                                       ? forwarded_->TakeForwarded(origin.run_id, origin.sequence)
+                                       : nullptr;
       if (ours == nullptr) continue;  // The records are replayed like any others.
       records.remove_prefix(origin.length);
       ApplyOwn(position, ours);

@@ -148,7 +148,7 @@ std::string StoredMark::Describe() const {
   return std::string(NameRecord(mark.position, command).view());
 }
 
-StoredMark ReadApplyMark(const std::string& dir, uint64_t incarnation) {
+StoredMark ReadApplyMark(const std::string& dir, uint64_t disk_id) {
   const auto bytes = datadir::ReadSmallFile(dir + "/" + kApplyMarkFileName);
   if (!bytes.ok() || !bytes->has_value()) return {};
   Result<std::string_view> body = kMarkFormat.Unwrap(**bytes);
@@ -161,7 +161,7 @@ StoredMark ReadApplyMark(const std::string& dir, uint64_t incarnation) {
   if (!body.ok() ||
       !get(&owner, &mark.position.index, &mark.position.record, &mark.term, &mark.void_index,
            &mark.void_term, &mark.failures, &flags, &name) ||
-      owner != incarnation) {
+      owner != disk_id) {
     return {};
   }
   mark.stuck = (flags & kMarkStuck) != 0;
@@ -181,11 +181,11 @@ ApplyWatch::~ApplyWatch() {
   if (fd_ >= 0) close(fd_);
 }
 
-raft::ApplyMark ApplyWatch::Open(const std::string& dir, uint64_t incarnation,
+raft::ApplyMark ApplyWatch::Open(const std::string& dir, uint64_t disk_id,
                                  raft::LogIndex last_index) {
   dir_ = dir;
-  incarnation_ = incarnation;
-  last_run_ = ReadApplyMark(dir, incarnation);
+  disk_id_ = disk_id;
+  last_run_ = ReadApplyMark(dir, disk_id);
   replay_end_ = last_index;
   trace_end_ = last_run_.replaying ? last_index : 0;
   if (const raft::ApplyMark& mark = last_run_.mark; mark.failures != 0) {
@@ -256,7 +256,7 @@ bool ApplyWatch::Write(const raft::ApplyMark& mark, std::string_view command) co
                         (replaying_ ? kMarkReplaying : 0);
   CommandName name{};
   if (mark.failures != 0) command.copy(name.data(), name.size());
-  const MarkBytes bytes(incarnation_, mark.position.index, mark.position.record, mark.term,
+  const MarkBytes bytes(disk_id_, mark.position.index, mark.position.record, mark.term,
                         mark.void_index, mark.void_term, mark.failures, flags, name);
   return pwrite(fd_, bytes.view().data(), bytes.view().size(), 0) == std::ssize(bytes.view());
 }

@@ -42,7 +42,7 @@ struct StoredMark {
 };
 
 // Reads the mark file in `dir`. Returns an empty mark if the file is missing or damaged, or belongs to another log.
-StoredMark ReadApplyMark(const std::string& dir, uint64_t incarnation);
+StoredMark ReadApplyMark(const std::string& dir, uint64_t disk_id);
 // Removes the file durably, if there is one.
 Status RemoveApplyMark(const std::string& dir);
 
@@ -62,7 +62,7 @@ class ApplyWatch {
 
   // Returns the mark of the last run, and stores marks in `dir` from now on. Without this call, the
   // watch only logs.
-  raft::ApplyMark Open(const std::string& dir, uint64_t incarnation, raft::LogIndex last_index);
+  raft::ApplyMark Open(const std::string& dir, uint64_t disk_id, raft::LogIndex last_index);
   // Starts the watchdog, and installs the process's signal handlers. Call this at most once, before
   // the first entry. `restart_args` is the argv for the restart after a failure.
   void Start(std::function<Probe()> probe = nullptr, std::vector<std::string> restart_args = {});
@@ -131,7 +131,7 @@ class ApplyWatch {
 
   // Constant after Open and Start.
   std::string dir_;
-  uint64_t incarnation_ = 0;
+  uint64_t disk_id_ = 0;
   raft::LogIndex replay_end_ = 0;
   raft::LogIndex trace_end_ = 0;  // The records up to this entry are marked in advance.
   StoredMark last_run_;

@@ -501,7 +501,7 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   // later writes do not run either.
   if (error == ProposalError::kNotLeader && !batch.WantsRetry()) batch.session().CloseAfterReply();
   std::string text(ProposalErrorText(error));
-  if (path_.gate.barred()) {
+  if (path_.gate.fenced()) {
     text = unknown ? text + "; this node is barred from its cluster" : path_.gate.Error();
     batch.session().CloseAfterReply();
   }

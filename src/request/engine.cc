@@ -72,7 +72,7 @@ raft::Payload EncodeFirstEntry(const std::vector<std::vector<std::string>>& comm
   return data;
 }
 
-// Returns true if this node keeps its existing log when it carries out its identity::Ticket. With the log engine
+// Returns true if this node keeps its existing log when it carries out its identity::JoinToken. With the log engine
 // `memory`, the log does not survive the restart, so such a node passes its data on in the staged file instead.
 bool KeepsLog(const datadir::Identity& identity, bool persistent) {
   return persistent && identity.keeps_log();
@@ -106,12 +106,12 @@ raft::OpenLogOptions LogOptionsOf(const EngineOptions& options) {
   return log;
 }
 
-datadir::StateOptions StateOptionsOf(const EngineOptions& options, uint64_t incarnation) {
+datadir::StateOptions StateOptionsOf(const EngineOptions& options, uint64_t disk_id) {
   datadir::StateOptions state{.data_dir = options.dir,
                               .in_memory = options.log_engine == "memory",
                               .fault_fs = options.fault_fs,
                               .keys = options.keys,
-                              .owner = incarnation};
+                              .owner = disk_id};
   if (state.in_memory || options.log_engine == raft::kSegmentsEngine) return state;
   storage::BackendOptions& backend = state.backend.emplace();
   backend.name = options.log_engine;
@@ -145,8 +145,9 @@ Result<std::unique_ptr<Engine>> Engine::Open(EngineOptions options, Clock* clock
   std::unique_ptr<Engine> engine(new Engine(options, clock));
   Status opened = engine->ChooseIdentity(options);
   if (opened.ok()) {
-    const bool blank = !engine->identity_.pending && datadir::IsBlank(PlaceOf(options));
-    opened = blank ? engine->OpenEmpty(&options, nullptr) : engine->OpenData(options);
+    const bool uninitialized =
+        !engine->identity_.pending && datadir::IsUninitialized(PlaceOf(options));
+    opened = uninitialized ? engine->OpenEmpty(&options, nullptr) : engine->OpenData(options);
   }
   if (!opened.ok()) {
     const std::optional<datadir::Damage> damage = engine->FindDamage(options, opened);
@@ -155,7 +156,7 @@ Result<std::unique_ptr<Engine>> Engine::Open(EngineOptions options, Clock* clock
     engine.reset(new Engine(options, clock));                    // This closes all files.
     if (options.fault_fs != nullptr) options.fault_fs->Crash();  // Resets its list of open files.
     engine->identity_ = identity;
-    bool repairs = identity.ticket && !identity.pending && identity.barred_by == 0 &&
+    bool repairs = identity.token && !identity.pending && identity.fenced_by == 0 &&
                    damage->error.code() == StatusCode::kCorruption;
     if (repairs) {
       KIWI_ASSIGN_OR_RETURN(repairs, datadir::BeginRepair(PlaceOf(options), *damage));
@@ -165,7 +166,7 @@ Result<std::unique_ptr<Engine>> Engine::Open(EngineOptions options, Clock* clock
   }
   engine->lock_ = std::move(lock);
   engine->CreateNode(options);
-  if (engine->repairing()) KIWI_RETURN_IF_ERROR(engine->LoadSpared());
+  if (engine->repairing()) KIWI_RETURN_IF_ERROR(engine->LoadSurvivingRecords());
   if (const std::vector<storage::KeyId> needed = engine->needed_keys(); needed.size() > 1) {
     KIWI_LOG(kWarn, "the data need several keys until kiwi-ctl rotate-key has finished keys={}",
              storage::KeyNames(needed));
@@ -184,9 +185,9 @@ Status Engine::ChooseIdentity(const EngineOptions& options) {
   if (stored.status().code() == StatusCode::kConfig) return stored.status();
   if (stored.ok()) identity_ = *stored;
   if (identity_.pending && !KeepsLog(identity_, persistent_))
-    return datadir::ClearForTicket(place, identity_);
-  if (!datadir::IsBlank(place)) {
-    if (identity_.ticket) return {};
+    return datadir::ClearForToken(place, identity_);
+  if (!datadir::IsUninitialized(place)) {
+    if (identity_.token) return {};
     // The directory has data but no valid identity. A wrong option is likelier than damage, so let
     // ClaimData check first.
     KIWI_RETURN_IF_ERROR(datadir::ClaimData(place).status());
@@ -196,7 +197,7 @@ Status Engine::ChooseIdentity(const EngineOptions& options) {
                 " is missing; kiwi-ctl salvage makes a backup of the other files"};
   }
   const auto entropy = [] { return EntropySeed(); };
-  if (identity_.ticket || identity_.disk == 0) identity_ = {.disk = identity::NewId(entropy)};
+  if (identity_.token || identity_.disk == 0) identity_ = {.disk = identity::NewId(entropy)};
   const Result<std::string> staged = staged_.Name(feature_level_);
   KIWI_RETURN_IF_ERROR(staged.status().WithContext(staged_.path()));
   staged_name_ = *staged;
@@ -206,10 +207,10 @@ Status Engine::ChooseIdentity(const EngineOptions& options) {
   if (options.self.raft_port == 0 && (staged_name_.empty() || !options.cluster_enabled)) {
     identity::NodeView self{.self = options.self, .staged = staged_name_};
     self.self.id = options.node.core.id;
-    self.self.incarnation = identity_.disk;
+    self.self.disk_id = identity_.disk;
     const identity::Surveyed alone[] = {{.view = self}};
-    KIWI_ASSIGN_OR_RETURN(const identity::Ticket record,
-                          identity::PlanFounding(alone, 0, 1, entropy));
+    KIWI_ASSIGN_OR_RETURN(const identity::JoinToken record,
+                          identity::PlanBootstrap(alone, 0, 1, entropy));
     identity_ = datadir::IdentityFor(self, configured_id_, record);
   }
   if (!persistent_ || (stored.ok() && identity_ == *stored)) return {};
@@ -233,9 +234,10 @@ Status Engine::OpenData(const EngineOptions& options) {
     datadir::StateOptions quarantined = StateOptionsOf(options, identity_.disk);
     quarantined.data_dir = datadir::OldestQuarantine(dir_);
     quarantined.fault_fs = nullptr;
-    FindRemnant(quarantined);
-    if (remnant_ && remnant_->meta.membership.generation != remembered_.generation)
-      remnant_.reset();
+    FindSurvivingCheckpoint(quarantined);
+    if (surviving_checkpoint_ &&
+        surviving_checkpoint_->meta.membership.generation != remembered_.generation)
+      surviving_checkpoint_.reset();
   }
   staged_name_.clear();
   KIWI_RETURN_IF_ERROR(staged_.Remove());
@@ -256,11 +258,12 @@ Status Engine::OpenEmpty(EngineOptions* options, const datadir::Damage* damage) 
     disk.membership = damage->membership;
     if (identity_.disk == 0) {
       const auto label = datadir::ReadDataLabel(dir_);
-      identity_.disk = label.ok() && *label ? (*label)->incarnation : EntropySeed() | 1;
+      identity_.disk = label.ok() && *label ? (*label)->disk_id : EntropySeed() | 1;
     }
     KIWI_ASSIGN_OR_RETURN(summary_, datadir::ReadLogSummary(dir_, identity_.disk));
-    if (damage->in_log) FindRemnant(StateOptionsOf(*options, identity_.disk));
-    const raft::SnapshotMeta checkpoint = remnant_ ? remnant_->meta : raft::SnapshotMeta();
+    if (damage->in_log) FindSurvivingCheckpoint(StateOptionsOf(*options, identity_.disk));
+    const raft::SnapshotMeta checkpoint =
+        surviving_checkpoint_ ? surviving_checkpoint_->meta : raft::SnapshotMeta();
     if (disk.membership.cluster_id == 0) {
       const bool summarised = summary_.membership.generation >= checkpoint.membership.generation;
       disk.membership = summarised
@@ -271,16 +274,16 @@ Status Engine::OpenEmpty(EngineOptions* options, const datadir::Damage* damage) 
   }
   options->log_engine = "memory";
   datadir::DataPlace place = PlaceOf(*options);
-  place.incarnation = identity_.disk;
+  place.disk_id = identity_.disk;
   label_ = datadir::NewDataLabel(place);
   KIWI_RETURN_IF_ERROR(OpenLog(*options));
   KIWI_RETURN_IF_ERROR(OpenState(*options));
   return Load(*options);
 }
 
-// Sets remnant_ to the newest intact checkpoint. That may be a snapshot that was about to be installed.
-void Engine::FindRemnant(const datadir::StateOptions& options) {
-  const auto read = [&options](const std::string& name) -> Result<Remnant> {
+// Sets surviving_checkpoint_ to the newest intact checkpoint. That may be a snapshot that was about to be installed.
+void Engine::FindSurvivingCheckpoint(const datadir::StateOptions& options) {
+  const auto read = [&options](const std::string& name) -> Result<SurvivingCheckpoint> {
     KIWI_ASSIGN_OR_RETURN(const auto store, datadir::StateStore::Open(options, name));
     KIWI_RETURN_IF_ERROR(
         datadir::VerifyCheckpoint(store->files(), [](uint64_t) { return Status(); }));
@@ -288,25 +291,26 @@ void Engine::FindRemnant(const datadir::StateOptions& options) {
     KIWI_ASSIGN_OR_RETURN(const auto host, datadir::DecodeCheckpointHost(file->meta().applied_index,
                                                                          file->meta().host));
     KIWI_ASSIGN_OR_RETURN(std::string records, datadir::ReadRecords(*file));
-    return Remnant{options, name, host.meta, std::move(records)};
+    return SurvivingCheckpoint{options, name, host.meta, std::move(records)};
   };
   for (const std::string& name : datadir::ListStateDirs(options.data_dir)) {
-    Result<Remnant> found = read(name);
-    if (found.ok() && (!remnant_ || found->meta.index > remnant_->meta.index))
-      remnant_ = *std::move(found);
+    Result<SurvivingCheckpoint> found = read(name);
+    if (found.ok() &&
+        (!surviving_checkpoint_ || found->meta.index > surviving_checkpoint_->meta.index))
+      surviving_checkpoint_ = *std::move(found);
   }
 }
 
 Status Engine::ClaimDirectory(const EngineOptions& options) {
   datadir::DataPlace place = PlaceOf(options);
-  place.incarnation = identity_.disk;
-  const identity::Ticket& ticket = identity_.ticket.value();
+  place.disk_id = identity_.disk;
+  const identity::JoinToken& token = identity_.token.value();
   KIWI_ASSIGN_OR_RETURN(summary_, datadir::ReadLogSummary(dir_, identity_.disk));
-  const bool current = summary_.membership.generation == ticket.membership.generation &&
-                       summary_.membership.index >= ticket.membership.index;
-  remembered_ = current ? summary_.membership : ticket.membership;
+  const bool current = summary_.membership.generation == token.membership.generation &&
+                       summary_.membership.index >= token.membership.index;
+  remembered_ = current ? summary_.membership : token.membership;
   KIWI_ASSIGN_OR_RETURN(label_, datadir::ClaimData(place));
-  if (label_.incarnation != identity_.disk) {
+  if (label_.disk_id != identity_.disk) {
     return {StatusCode::kConfig,
             dir_ + "/" + datadir::kIdentityFileName + " belongs to another data directory"};
   }
@@ -318,8 +322,8 @@ Status Engine::ClaimDirectory(const EngineOptions& options) {
   // A node that has quarantined its data starts like one that has just joined, with the same disk
   // id.
   const bool begins_group =
-      identity_.pending && (ticket.donor == raft::kNoNode || identity_.donates());
-  first_membership_ = begins_group ? ticket.membership : datadir::WithoutRoles(remembered_);
+      identity_.pending && (token.donor == raft::kNoNode || identity_.donates());
+  first_membership_ = begins_group ? token.membership : datadir::WithoutRoles(remembered_);
   if (!label_.repairing || label_.phase == datadir::DataLabel::Phase::kComplete) return {};
   summary_.durable = 0;
   return datadir::WriteLogSummary(dir_, summary_);
@@ -349,7 +353,7 @@ std::optional<datadir::Damage> Engine::FindDamage(const EngineOptions& options,
 
 void Engine::CreateNode(const EngineOptions& options) {
   snapshots_ = std::make_unique<datadir::SnapshotKeeper>(
-      datadir::SnapshotKeeperOptions{.state = StateOptionsOf(options, label_.incarnation),
+      datadir::SnapshotKeeperOptions{.state = StateOptionsOf(options, label_.disk_id),
                                      .keyspace = options.keyspace,
                                      .load_threads = options.load_threads,
                                      .restart_now = options.restart_now},
@@ -359,15 +363,15 @@ void Engine::CreateNode(const EngineOptions& options) {
   raft::NodeOptions node = options.node;
   node.core.applied = applied_index_;
   node.clock = entry_time_;
-  node.incarnation = initial_.incarnation;
+  node.disk_id = initial_.disk_id;
   node.log_on_disk = log_on_disk();
   if (log_on_disk())
-    node.last_run = applier_->watch().Open(dir_, label_.incarnation, log_->LastIndex());
+    node.last_run = applier_->watch().Open(dir_, label_.disk_id, log_->LastIndex());
   node.core.random_seed = EntropySeed();
   node.core.term_entry = [this] {
     return keyspace_->settled() ? nullptr : EncodeFirstEntry(first_commands_);
   };
-  repairing_ = label_.repairing || (unopened_ && !unopened_->blank());
+  repairing_ = label_.repairing || (unopened_ && !unopened_->uninitialized());
   loss_marked_ = label_.repairing || (shutdown_marker_ && shutdown_marker_->log_maybe_truncated());
   node.core.log_maybe_truncated = loss_marked_;
   node.core.vote_maybe_lost = label_.repairing;
@@ -441,25 +445,25 @@ Status Engine::CheckRoom() const {
   return datadir::CheckRoom(log_path_);
 }
 
-Status Engine::LoadSpared() {
-  if (remnant_) {
-    KIWI_RETURN_IF_ERROR(spared_.records.Load(remnant_->records));
-    spared_.term = remnant_->meta.term;
-    spared_.index = remnant_->meta.index;
+Status Engine::LoadSurvivingRecords() {
+  if (surviving_checkpoint_) {
+    KIWI_RETURN_IF_ERROR(surviving_.records.Load(surviving_checkpoint_->records));
+    surviving_.term = surviving_checkpoint_->meta.term;
+    surviving_.index = surviving_checkpoint_->meta.index;
   }
-  if (!summary_.users.empty() && summary_.users_index > spared_.index) {
+  if (!summary_.users.empty() && summary_.users_index > surviving_.index) {
     const Result<std::string> users =
         storage::UnsealText(keys_, summary_.users_binding(), summary_.users);
     KIWI_RETURN_IF_ERROR(users.status().WithContext(dir_ + "/" + datadir::kLogSummaryFileName));
-    KIWI_RETURN_IF_ERROR(commands::InstallEncodedUsers(spared_.records, *users));
-    spared_.term = summary_.users_term;
-    spared_.index = summary_.users_index;
+    KIWI_RETURN_IF_ERROR(commands::InstallEncodedUsers(surviving_.records, *users));
+    surviving_.term = summary_.users_term;
+    surviving_.index = summary_.users_index;
   }
   // Right after a restore, the checkpoint still has the ACL users of the backup. Apply the commands of the cluster's
   // first log entry, which replace them.
-  if (identity_.ticket && spared_.index < identity_.first_commit.value_or(0)) {
-    for (const auto& command : identity_.ticket->commands)
-      ApplyUserChange(command, spared_.records);
+  if (identity_.token && surviving_.index < identity_.first_commit.value_or(0)) {
+    for (const auto& command : identity_.token->commands)
+      ApplyUserChange(command, surviving_.records);
   }
   return {};
 }
@@ -516,22 +520,22 @@ identity::NodeView Engine::Describe(const raft::Member& self) const {
     view.last_index = status.last_index;
     view.applied_index = status.applied_index;
   }
-  if (remnant_ && view.disk != identity::Disk::kIntact) {
-    view.last_term = remnant_->meta.term;
-    view.last_index = view.applied_index = remnant_->meta.index;
+  if (surviving_checkpoint_ && view.disk != identity::Disk::kIntact) {
+    view.last_term = surviving_checkpoint_->meta.term;
+    view.last_index = view.applied_index = surviving_checkpoint_->meta.index;
   }
   const bool intact = view.disk == identity::Disk::kIntact;
-  view.users_term = intact ? view.last_term : spared_.term;
-  view.users_index = intact ? view.last_index : spared_.index;
+  view.users_term = intact ? view.last_term : surviving_.term;
+  view.users_index = intact ? view.last_index : surviving_.index;
   view.self = self;
   view.self.id = status.id;
-  view.self.incarnation = node_->incarnation();
+  view.self.disk_id = node_->disk_id();
   MutexLock lock(identity_mu_);
-  view.barred_by = identity_.barred_by;
+  view.fenced_by = identity_.fenced_by;
   view.staged = staged_name_;
-  if (!unopened_ && identity_.ticket && identity_.first_commit &&
+  if (!unopened_ && identity_.token && identity_.first_commit &&
       status.commit_index <= *identity_.first_commit) {
-    view.record = identity_.ticket->WithoutCommands();
+    view.record = identity_.token->WithoutCommands();
   }
   return view;
 }
@@ -559,8 +563,8 @@ Status Engine::StoreIdentity() {
 
 // Applies the whole log if this node is barred from its cluster. After a crash, a node does not know that its last
 // acknowledged writes are committed, and a barred node has no leader to tell it.
-void Engine::ApplyLogIfBarred() {
-  if (identity().barred_by == 0) return;
+void Engine::ApplyLogIfFenced() {
+  if (identity().fenced_by == 0) return;
   node_->driver().Update([](raft::Core& core) { core.CommitRetired(); });
   const raft::LogIndex commit = node_->GetStatus().commit_index;
   while (node_->applied_index() < commit && !node_->poison().holds() && !node_->storage_failed() &&
@@ -571,25 +575,26 @@ void Engine::ApplyLogIfBarred() {
 }
 
 Result<std::string> Engine::ReadUsers() {
-  if (node_->membership().voters.empty()) return commands::EncodeUsers(spared_.records);
-  ApplyLogIfBarred();
+  if (node_->membership().voters.empty()) return commands::EncodeUsers(surviving_.records);
+  ApplyLogIfFenced();
   const raft::LogIndex applied = node_->applied_index();
   keyspace::Records users;
   KIWI_RETURN_IF_ERROR(users.Load(EncodeUsers(*keyspace_)));
   // A barred node may be stuck at a record that it cannot apply. Take the user changes from the later entries too,
   // because it may have acknowledged them.
-  if (identity().barred_by != 0) KIWI_RETURN_IF_ERROR(ApplyUserChanges(*log_, applied + 1, users));
+  if (identity().fenced_by != 0) KIWI_RETURN_IF_ERROR(ApplyUserChanges(*log_, applied + 1, users));
   return commands::EncodeUsers(users);
 }
 
 Status Engine::StageOwn() {
   std::shared_ptr<datadir::StateStore> store;
   if (!node_->membership().voters.empty()) {
-    ApplyLogIfBarred();
+    ApplyLogIfFenced();
     KIWI_RETURN_IF_ERROR(node_->applier().WaitCheckpoint());
     store = snapshots_->store();  // Use even diverged data, which may be the last copy.
-  } else if (remnant_) {
-    KIWI_ASSIGN_OR_RETURN(store, datadir::StateStore::Open(remnant_->options, remnant_->name));
+  } else if (surviving_checkpoint_) {
+    KIWI_ASSIGN_OR_RETURN(store, datadir::StateStore::Open(surviving_checkpoint_->options,
+                                                           surviving_checkpoint_->name));
   } else {
     return {StatusCode::kInvalidArgument, "the node has no checkpoint"};
   }
@@ -620,17 +625,17 @@ Status Engine::OpenLog(const EngineOptions& options) {
   KIWI_ASSIGN_OR_RETURN(log_, raft::OpenLog(log_options));
   KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
   KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(initial_.membership.FeatureLevel(), feature_level_));
-  if (initial_.incarnation == 0 && label_.phase != datadir::DataLabel::Phase::kComplete) {
-    initial_.incarnation = label_.incarnation;
+  if (initial_.disk_id == 0 && label_.phase != datadir::DataLabel::Phase::kComplete) {
+    initial_.disk_id = label_.disk_id;
     raft::LogBatch batch;
-    batch.incarnation = &initial_.incarnation;
+    batch.disk_id = &initial_.disk_id;
     KIWI_RETURN_IF_ERROR(log_->Write(batch));
   }
   const datadir::DataPlace place = PlaceOf(options);
   if (options.log_engine != "memory") {
     folders_ = {storage::FolderWatch(place.dir), storage::FolderWatch(place.log_path)};
   }
-  KIWI_RETURN_IF_ERROR(datadir::CheckIncarnation(place, label_, initial_.incarnation));
+  KIWI_RETURN_IF_ERROR(datadir::CheckDiskId(place, label_, initial_.disk_id));
   if (unopened_) return {};
   return datadir::CheckLogEnd(summary_, place.log_path, log_->LastIndex());
 }
@@ -724,27 +729,27 @@ Status Engine::OpenState(const EngineOptions& options) {
     return {StatusCode::kCorruption, "the log in " + PlaceOf(options).log_path + " names " + dir_ +
                                          "/" + name + " as the state directory, which is missing"};
   }
-  KIWI_ASSIGN_OR_RETURN(
-      store_, datadir::StateStore::Open(StateOptionsOf(options, label_.incarnation), name));
+  KIWI_ASSIGN_OR_RETURN(store_,
+                        datadir::StateStore::Open(StateOptionsOf(options, label_.disk_id), name));
   if (unopened_ || !identity_.pending || !identity_.donates() || KeepsLog(identity_, persistent_))
     return {};
   const Result<std::string> found = staged_.Name(feature_level_);
   KIWI_RETURN_IF_ERROR(found.status());
   // Check the staged file's name: if this ticket failed before, the node may have staged another file since.
-  if (!identity_.keeps_log() && *found != identity_.ticket.value().staged)
+  if (!identity_.keeps_log() && *found != identity_.token.value().staged)
     return {StatusCode::kCorruption, staged_.path() + " is not the file that the ticket names"};
   return staged_.CopyTo(store_->files()).WithContext(staged_.path());
 }
 
 Status Engine::Load(const EngineOptions& options) {
-  const bool founds = identity_.pending && !first_membership_.voters.empty();
-  const bool begins_empty = founds && !identity_.donates();
+  const bool bootstraps = identity_.pending && !first_membership_.voters.empty();
+  const bool begins_empty = bootstraps && !identity_.donates();
   // The founders' configuration files may differ, but their keyspaces must start out equal.
   keyspace::KeyspaceOptions keyspace = begins_empty && first_membership_.members.size() > 1
                                            ? keyspace::KeyspaceOptions{.settled = false}
                                            : options.keyspace;
   // If there is a checkpoint, loading it replaces this seed with the stored one.
-  keyspace.hash_seed = begins_empty ? identity_.ticket.value().hash_seed : EntropySeed();
+  keyspace.hash_seed = begins_empty ? identity_.token.value().hash_seed : EntropySeed();
   keyspace_ = std::make_unique<keyspace::Keyspace>(keyspace);
   checkpointer_ = std::make_unique<keyspace::Checkpointer>(keyspace_.get(), &store_->files());
   const Result<keyspace::CheckpointMeta> loaded = checkpointer_->Load(options.load_threads);
@@ -765,7 +770,7 @@ Status Engine::Load(const EngineOptions& options) {
     host.meta.membership = first_membership_;
     // A checkpoint below its membership's index is never sent to other members. So name the index of the entry that
     // BeginGeneration will add, which they must not miss.
-    host.meta.membership.index = applied_index_ + (founds && identity_.donates() ? 1 : 0);
+    host.meta.membership.index = applied_index_ + (bootstraps && identity_.donates() ? 1 : 0);
     // Write a first checkpoint, because replaying any entry needs the keyspace's hash seed to be on disk.
     {
       const keyspace::StripeLock lock(*keyspace_, keyspace::StripeSet::All(),
@@ -781,7 +786,7 @@ Status Engine::Load(const EngineOptions& options) {
     KIWI_RETURN_IF_ERROR(AlignLog(host.meta, options.node.core.id));
   }
   KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
-  return founds ? BeginGeneration() : Status();
+  return bootstraps ? BeginGeneration() : Status();
 }
 
 Status Engine::BeginLog(const raft::SnapshotMeta& checkpoint) {
@@ -827,17 +832,17 @@ Status Engine::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_
   return log_->Write({.hard_state = &hard_state, .snapshot = &checkpoint});
 }
 
-// Founds or refounds the cluster as the identity::Ticket orders. Commits the whole log under the ticket's membership,
+// Founds or refounds the cluster as the identity::JoinToken orders. Commits the whole log under the ticket's membership,
 // which supersedes all membership changes in the log, and then commits the ticket's commands. If a later start repeats
 // this, it only appends those commands again.
 Status Engine::BeginGeneration() {
-  const identity::Ticket& ticket = identity_.ticket.value();
+  const identity::JoinToken& token = identity_.token.value();
   identity_.first_commit = 0;
-  if (!identity_.donates() && ticket.commands.empty()) return {};
+  if (!identity_.donates() && token.commands.empty()) return {};
   const std::vector<raft::Entry> first = {{.term = initial_.hard_state.term + 1,
                                            .index = log_->LastIndex() + 1,
-                                           .data = EncodeFirstEntry(ticket.commands)}};
-  raft::Membership membership = ticket.membership;
+                                           .data = EncodeFirstEntry(token.commands)}};
+  raft::Membership membership = token.membership;
   // Snapshots older than the membership's index are never sent, so every node that can become leader has this entry.
   identity_.first_commit = membership.index = first.front().index;
   // A sole voter records a vote for itself, so it need not wait out a former leader's lease.
@@ -847,7 +852,7 @@ Status Engine::BeginGeneration() {
       .commit = membership.index};
   // Drop an apply mark that proves a record was never applied here. With it, this node would void a record that the
   // lost members may have acknowledged to a client.
-  if (log_on_disk() && ReadApplyMark(dir_, label_.incarnation).mark.proof)
+  if (log_on_disk() && ReadApplyMark(dir_, label_.disk_id).mark.proof)
     KIWI_RETURN_IF_ERROR(RemoveApplyMark(dir_));
   KIWI_RETURN_IF_ERROR(
       log_->Write({.hard_state = &hard_state, .membership = &membership, .entries = &first}));

@@ -68,13 +68,13 @@ config::Rows KeySourceRows(storage::KeySource& o);
 
 // The options of the log, the state and the data directory, derived from EngineOptions.
 raft::OpenLogOptions LogOptionsOf(const EngineOptions& options);
-datadir::StateOptions StateOptionsOf(const EngineOptions& options, uint64_t incarnation);
+datadir::StateOptions StateOptionsOf(const EngineOptions& options, uint64_t disk_id);
 datadir::DataPlace PlaceOf(const EngineOptions& options);
 
 class Engine {
  public:
   // Locks the data directory, carries out a pending order to join or found a cluster
-  // (identity::Ticket), checks that the data belong to this node (data_label.h), opens the log, and
+  // (identity::JoinToken), checks that the data belong to this node (data_label.h), opens the log, and
   // loads the last checkpoint. The Raft node is created but not started.
   //
   // A member moves damaged data to quarantine and opens without them (repair.h). A blank node, or
@@ -125,7 +125,7 @@ class Engine {
   Status CheckRoom() const;
   // Returns the keyspace records that survived disk damage: those of the surviving checkpoint, updated with the newest
   // known ACL users.
-  const keyspace::Records& spared_records() const { return spared_.records; }
+  const keyspace::Records& surviving_records() const { return surviving_.records; }
   // See identity::ReadUsers. May block.
   Result<std::string> ReadUsers();
   storage::Keyring& keys() { return *keys_; }
@@ -165,9 +165,9 @@ class Engine {
   Status ChooseIdentity(const EngineOptions& options);
   Status OpenData(const EngineOptions& options);
   Status OpenEmpty(EngineOptions* options, const datadir::Damage* damage);
-  void FindRemnant(const datadir::StateOptions& options);
-  Status LoadSpared();
-  void ApplyLogIfBarred();
+  void FindSurvivingCheckpoint(const datadir::StateOptions& options);
+  Status LoadSurvivingRecords();
+  void ApplyLogIfFenced();
   Status StoreIdentity() KIWI_EXCLUDES(label_mu_, identity_mu_);
   Status ClaimDirectory(const EngineOptions& options);
   // Returns nullopt unless this error of OpenData means that files are damaged.
@@ -212,18 +212,18 @@ class Engine {
   // The description of a blank or damaged disk. Set if an empty engine in memory stands in for it.
   std::optional<identity::NodeView> unopened_;
   // The newest checkpoint that survived damage. It may be in quarantine.
-  struct Remnant {
+  struct SurvivingCheckpoint {
     datadir::StateOptions options;
     std::string name;
     raft::SnapshotMeta meta;
     std::string records;
   };
-  std::optional<Remnant> remnant_;
+  std::optional<SurvivingCheckpoint> surviving_checkpoint_;
   struct {
     keyspace::Records records;
     raft::Term term = 0;  // The position at which the users were read.
     raft::LogIndex index = 0;
-  } spared_;
+  } surviving_;
   bool persistent_ = true;                     // The configured engine uses the disk.
   std::vector<storage::FolderWatch> folders_;  // The data and log directories.
   Mutex label_mu_;  // Guards label_ after Open. Held while label_ or identity_ is stored.

@@ -85,10 +85,10 @@ void Server::FollowUsers() {
           });
       if (forbidden.empty()) return;
     }
-    const auto spared = [&](uint64_t id, const connection::ClientRecord& client) {
-      return now == nullptr ? parts_.users.IsSpared(id) : !forbidden.contains(client.push_queue());
+    const auto exempt = [&](uint64_t id, const connection::ClientRecord& client) {
+      return now == nullptr ? parts_.users.IsExempt(id) : !forbidden.contains(client.push_queue());
     };
-    parts_.registry.CloseUser(user.name, spared, now_ms);
+    parts_.registry.CloseUser(user.name, exempt, now_ms);
   });
   parts_.users.Follow(&parts_.engine->keyspace().records());
 }

@@ -169,7 +169,7 @@ def test_the_services_form_a_cluster_that_prometheus_watches(project):
     project.await_reply("again", "GET", "greeting")
 
 
-def test_lost_volumes_found_no_second_cluster_and_recover_brings_the_data_back(project, tmp_path):
+def test_lost_volumes_bootstrap_no_second_cluster_and_recover_brings_the_data_back(project, tmp_path):
     backups = tmp_path / "backups"
     backups.mkdir()
     os.chown(backups, USER, USER)

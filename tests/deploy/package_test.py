@@ -186,7 +186,7 @@ def test_the_sandbox_allows_tls_key_commands_sockets_and_recovery(system):
     assert system.cli("GET", "greeting") == "hello"
 
 
-def test_the_service_stays_up_while_its_node_is_blank_and_takes_a_ticket(system):
+def test_the_service_stays_up_while_its_node_is_uninitialized_and_takes_a_join_token(system):
     system.sh("sed -i -e 's/^port = 0$/port = 16379/' -e 's/^.*bootstrap =.*/bootstrap = no/' /etc/kiwi/kiwi.conf")
     system.sh("timeout 60 systemctl start kiwi")
     pid = system.show("MainPID")

@@ -37,7 +37,7 @@ void RoundTrip(const RecordReader& reader) {
   if (reader.kind() == RecordKind::kOrigin) {
     const auto& origin = reader.origin();
     const auto& read = again.origin();
-    if (read.node != origin.node || read.incarnation != origin.incarnation ||
+    if (read.node != origin.node || read.run_id != origin.run_id ||
         read.sequence != origin.sequence || in.size() != origin.length) {
       std::abort();
     }

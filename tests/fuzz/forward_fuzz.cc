@@ -15,14 +15,14 @@ using kiwi::raft::DecodeForwardAnswer;
 using kiwi::raft::ProposalError;
 using kiwi::raft::RemoteProposal;
 
-constexpr uint64_t kIncarnation = 0x0102030405060708;
+constexpr uint64_t kRunId = 0x0102030405060708;
 
 void FuzzMessage(std::string_view bytes) {
   size_t answered = 0;
   const auto message = std::make_shared<const std::string>(bytes);
   const auto read = RemoteProposal::Decode(7, message, [&](auto, auto) { ++answered; });
   if (!read.ok()) {
-    (void)DecodeForwardAnswer(RemoteProposal::RefusalOf(bytes), kIncarnation);
+    (void)DecodeForwardAnswer(RemoteProposal::RefusalOf(bytes), kRunId);
     return;
   }
   for (RemoteProposal* proposal : *read) {
@@ -43,7 +43,7 @@ void FuzzMessage(std::string_view bytes) {
 }
 
 void FuzzAnswer(std::string_view bytes) {
-  for (const auto& refusal : DecodeForwardAnswer(bytes, kIncarnation).refusals) {
+  for (const auto& refusal : DecodeForwardAnswer(bytes, kRunId).refusals) {
     if (refusal.sequence == 0 || refusal.error == ProposalError::kUnknown) std::abort();
   }
 }

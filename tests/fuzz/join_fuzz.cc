@@ -28,23 +28,23 @@ std::optional<T> RoundTrip(std::string_view bytes) {
   return value;
 }
 
-void Offer(const NodeView& self, const Ticket& ticket) {
-  (void)HasTaken(self, ticket);
-  if (CheckTicket(self, ticket).ok()) (void)datadir::IdentityFor(self, self.self.id, ticket);
+void Offer(const NodeView& self, const JoinToken& token) {
+  (void)HasTaken(self, token);
+  if (CheckToken(self, token).ok()) (void)datadir::IdentityFor(self, self.self.id, token);
 }
 
 void Meet(const NodeView& self, const NodeView& other, Entropy entropy) {
-  if (const Ticket* const record = OfferedRecord(self, other); record != nullptr)
+  if (const JoinToken* const record = OfferedRecord(self, other); record != nullptr)
     Offer(self, *record);
-  (void)IsBarredBy(self, NewestKnown(other));
+  (void)IsFencedBy(self, NewestKnown(other));
   (void)IsCaller(self, other);
   const raft::Member* const known = FindMember(self.membership, AddressOf(other.self));
-  const Result<Ticket> ticket =
+  const Result<JoinToken> token =
       Admit(self.membership, self.self.id, other, known, /*running=*/false, entropy);
-  if (ticket.ok()) Offer(other, *ticket);
+  if (token.ok()) Offer(other, *token);
 }
 
-void FuzzRules(const std::vector<NodeView>& views, const std::optional<Ticket>& ticket) {
+void FuzzRules(const std::vector<NodeView>& views, const std::optional<JoinToken>& token) {
   Random random(1);
   const auto entropy = [&random] { return random.Next(); };
   std::vector<Surveyed> nodes;
@@ -55,11 +55,11 @@ void FuzzRules(const std::vector<NodeView>& views, const std::optional<Ticket>& 
     (void)ConditionOf(self).ToString();
     (void)ContactsOf(self);
     (void)NextStep(self, nodes);
-    if (ticket) Offer(self, *ticket);
+    if (token) Offer(self, *token);
     Meet(self, views.back(), entropy);
   }
-  (void)PlanFounding(nodes, 0, 1, entropy);
-  (void)CanGoOn(nodes, {});
+  (void)PlanBootstrap(nodes, 0, 1, entropy);
+  (void)CanContinue(nodes, {});
   for (const Source source : {Source::kSurvivors, Source::kFile, Source::kNothing})
     (void)PlanRecovery({.source = source}, nodes, entropy);
 }
@@ -73,7 +73,7 @@ void Fuzz(std::string_view bytes) {
   std::string_view rest = bytes;
   if (std::vector<NodeView> views; Get(&rest, &views)) {
     for (const NodeView& view : views) (void)RoundTrip<NodeView>(Encode(view));
-    FuzzRules(views, RoundTrip<Ticket>(rest));
+    FuzzRules(views, RoundTrip<JoinToken>(rest));
   }
 }
 

@@ -32,7 +32,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
   Check<kiwi::raft::HardState>(kiwi::raft::kHardStateKey, bytes);
   Check<kiwi::raft::SnapshotMeta>(kiwi::raft::kSnapshotKey, bytes);
   Check<std::string>(kiwi::raft::kStateDirKey, bytes);
-  Check<uint64_t>(kiwi::raft::kIncarnationKey, bytes);
+  Check<uint64_t>(kiwi::raft::kDiskIdKey, bytes);
   (void)kiwi::raft::DecodeEntry(kiwi::raft::EntryKey(size).view(), bytes);
   if (!bytes.empty()) (void)kiwi::raft::DecodeEntry(bytes.substr(0, 9), bytes);
   return 0;

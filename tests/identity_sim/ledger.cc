@@ -34,9 +34,9 @@ bool Names(const raft::Membership& group, int machine) {
 Writes Promised(State& state, const RecoveryRequest& request, const RecoveryPlan& plan,
                 const raft::Membership& ended) {
   Writes promised;
-  for (const Surveyed& founder : plan.founders) {
-    const Drive& drive = state.machines[MachineAt(founder.address)].drive;
-    if (std::ranges::count(ended.members, drive.id, &raft::Member::incarnation) != 0 &&
+  for (const Surveyed& initial_member : plan.initial_members) {
+    const Drive& drive = state.machines[MachineAt(initial_member.address)].drive;
+    if (std::ranges::count(ended.members, drive.id, &raft::Member::disk_id) != 0 &&
         drive.group().generation == ended.generation && !GenerationOf(state, ended).copied &&
         std::ranges::count(plan.lost_with, drive.node) == 0) {
       promised |= drive.stored;
@@ -99,20 +99,20 @@ bool IsSuperseded(const State& state, const raft::Membership& group) {
   });
 }
 
-void NoteFounding(State& state, const Ticket& record) {
-  for (const Seat& seat : record.seats) {
-    const int m = MachineAt(seat.address);
-    const Machine& founder = state.machines[m];
+void NoteBootstrap(State& state, const JoinToken& record) {
+  for (const Reservation& reservation : record.reservations) {
+    const int m = MachineAt(reservation.address);
+    const Machine& initial_member = state.machines[m];
     const Peers& peers = state.layout->peers[m];
     for (const Address& peer : peers.listed) {
-      state.Require(founder.foreign || peers.may_add ||
-                        state.machines[MachineAt(peer)].drive.kind == Disk::kBlank,
+      state.Require(initial_member.foreign || peers.may_add ||
+                        state.machines[MachineAt(peer)].drive.kind == Disk::kUninitialized,
                     "2: a cluster is founded although a listed member has data");
     }
     for (const Machine& other : state.machines) {
-      state.Require(
-          other.leader == kNobody || other.cut != founder.cut || !Names(other.drive.group(), m),
-          "2: a cluster is founded by a node that a running one calls");
+      state.Require(other.leader == kNobody || other.cut != initial_member.cut ||
+                        !Names(other.drive.group(), m),
+                    "2: a cluster is founded by a node that a running one calls");
     }
   }
 }
@@ -121,8 +121,8 @@ void NotePlan(State& state, const RecoveryRequest& request, const RecoveryPlan& 
   const raft::Membership& next = plan.record.membership;
   const raft::Membership* newest = &request.group;
   bool copies = false;
-  for (const Surveyed& founder : plan.founders) {
-    const Machine& machine = state.machines[MachineAt(founder.address)];
+  for (const Surveyed& initial_member : plan.initial_members) {
+    const Machine& machine = state.machines[MachineAt(initial_member.address)];
     const raft::Membership& group = machine.drive.group();
     state.Require(machine.leader == kNobody, "3: a founder still serves the old generation");
     if (machine.drive.copy && group.cluster_id != 0) NoteCopy(state, machine.drive);
@@ -133,9 +133,9 @@ void NotePlan(State& state, const RecoveryRequest& request, const RecoveryPlan& 
   for (int m = 0; m < state.size(); ++m) {
     const Drive& drive = state.machines[m].drive;
     const raft::Member* const member = FindMember(*newest, AddressOfMachine(m));
-    if (member == nullptr || member->incarnation != drive.id) continue;
-    const auto has_it = [&](const Surveyed& s) { return s.view->self.incarnation == drive.id; };
-    state.Require(std::ranges::any_of(plan.founders, has_it) ||
+    if (member == nullptr || member->disk_id != drive.id) continue;
+    const auto has_it = [&](const Surveyed& s) { return s.view->self.disk_id == drive.id; };
+    state.Require(std::ranges::any_of(plan.initial_members, has_it) ||
                       std::ranges::count(plan.absent, AddressOfMachine(m), AddressOf) != 0,
                   "3: a plan does not name a machine that may serve on");
   }
@@ -148,24 +148,25 @@ void NotePlan(State& state, const RecoveryRequest& request, const RecoveryPlan& 
   const Writes promised = Promised(state, request, plan, *newest);
   Generation& generation = GenerationOf(state, next);
   generation.promised = promised;
-  generation.lossless_up_to =
-      plan.lost_with.empty() && !copies ? plan.founders.front().view->membership.generation : 0;
+  generation.lossless_up_to = plan.lost_with.empty() && !copies
+                                  ? plan.initial_members.front().view->membership.generation
+                                  : 0;
 }
 
-void NoteTicket(State& state, int machine, const Ticket& ticket, const Log& log) {
-  const raft::Membership& group = ticket.membership;
+void NoteToken(State& state, int machine, const JoinToken& token, const Log& log) {
+  const raft::Membership& group = token.membership;
   const Drive& drive = state.machines[machine].drive;
   state.Require(drive.group().cluster_id == 0 || SameShard(drive.group(), group),
                 "4: a disk of another cluster gives up its data");
   Generation& generation = GenerationOf(state, group);
-  const bool first_seat = ticket.seats.front().address == AddressOfMachine(machine);
+  const bool first_reservation = token.reservations.front().address == AddressOfMachine(machine);
   if (generation.born) {
-    state.Require(!first_seat || drive.copy ||
-                      std::ranges::count(group.voters, ticket.seats.front().node) == 0,
+    state.Require(!first_reservation || drive.copy ||
+                      std::ranges::count(group.voters, token.reservations.front().node) == 0,
                   "2: a founding record works twice");
     return;
   }
-  state.Require(first_seat, "4: a disk gives up its data before the donor has the record");
+  state.Require(first_reservation, "4: a disk gives up its data before the donor has the record");
   if (!state.Has(log, state.newest_entry[group.shard])) NoteForgetful(state, group.shard);
   const Writes lost = OwedBy(state, group) & WritesIn(state, AtStake(state, log)) & ~log.writes;
   const Writes all = WritesWhere(state, [&](const Write& w) {
@@ -216,7 +217,7 @@ void NoteConfirmed(State& state, int witness, int leader) {
 bool CheckService(State& state, int leader, int slot) {
   const Drive& drive = state.machines[leader].drive;
   const raft::Membership& group = drive.group();
-  state.Require(!drive.was_barred, "3: a disk serves although it was barred");
+  state.Require(!drive.was_fenced, "3: a disk serves although it was barred");
   if (IsSuperseded(state, group) || state.beyond_limits) return false;
   if (drive.log.shard) CheckShard(state, drive.log, slot);
   const bool copied = GenerationOf(state, group).copied;

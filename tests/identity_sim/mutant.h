@@ -14,8 +14,8 @@
   X(kAnyDiskVotes, "files", "a disk votes although the membership names another")              \
   X(kClusterIdIgnored, "files", "a disk of another cluster takes a ticket")                    \
   X(kAnyNodeAppointed, "files", "replace wipes another member")                                \
-  X(kBarIgnored, "files", "a barred node goes on")                                             \
-  X(kBarNotDurable, "files", "a restart lifts the bar")                                        \
+  X(kFenceIgnored, "files", "a barred node goes on")                                           \
+  X(kFenceNotDurable, "files", "a restart lifts the bar")                                      \
   X(kNoGreeting, "files", "old disks are not barred when they meet a later generation")        \
   X(kDonorByLength, "files", "the longest log is the donor, whatever its term")                \
   X(kShortLogTrusted, "files", "a plan relies on a log that may be short")                     \

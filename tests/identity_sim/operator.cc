@@ -103,7 +103,7 @@ void Operator::Harm(int m) {
       break;
     case Verb::kStart:
       machine.up = true;
-      if (Planted(Mutant::kBarNotDurable)) drive.barred_by = 0;
+      if (Planted(Mutant::kFenceNotDurable)) drive.fenced_by = 0;
       break;
     case Verb::kCut:
       machine.cut = !machine.cut;
@@ -117,7 +117,7 @@ void Operator::Harm(int m) {
       drive.record.reset();
       if (action_.b > 0) drive.checkpoint = {.membership = drive.checkpoint.membership};
       if (action_.b > 1) drive.checkpoint = {};
-      if (action_.b > 1) drive.barred_by = 0;
+      if (action_.b > 1) drive.fenced_by = 0;
       drive.log = drive.checkpoint;
       break;
     case Verb::kPowerCut:
@@ -158,11 +158,11 @@ void Operator::Create(const std::vector<int>& machines, bool stores_record) {
       (void)Deliver(*this, nodes, *state_.job_record);
     return;
   }
-  const Result<Ticket> record = PlanFounding(nodes, 0, 1, servers_);
+  const Result<JoinToken> record = PlanBootstrap(nodes, 0, 1, servers_);
   if (!record.ok()) return;
   state_.Require(!stored, "2: a repeated job founds a second cluster");
-  NoteFounding(state_, *record);
-  if (stores_record) state_.job_record = std::make_shared<Ticket>(*record);
+  NoteBootstrap(state_, *record);
+  if (stores_record) state_.job_record = std::make_shared<JoinToken>(*record);
   (void)Deliver(*this, nodes, *record);
 }
 
@@ -186,7 +186,7 @@ void Operator::Replace(int leader, raft::NodeId id, int machine) {
                         AddressOf(*group.Find(chosen.drive.node)) == AddressOfMachine(machine);
   if (!servers_.Reaches(leader, machine)) {
     member.raft_host = AddressOfMachine(machine).host;
-    member.incarnation = NewId(servers_);
+    member.disk_id = NewId(servers_);
     servers_.CommitLearner(leader, member);
     return;
   }
@@ -194,13 +194,13 @@ void Operator::Replace(int leader, raft::NodeId id, int machine) {
     std::erase(group.members, raft::Member(*group.Find(chosen.drive.node)));
   NodeView view = servers_.View(machine);
   if (Planted(Mutant::kClusterIdIgnored)) view.membership = {};
-  Result<Ticket> ticket = Appoint(group, own.node, view, id, servers_);
-  if (!ticket.ok()) return;
+  Result<JoinToken> token = Appoint(group, own.node, view, id, servers_);
+  if (!token.ok()) return;
   state_.Require(!mistyped, "4: replace wipes another member");
   cut_ = state_.machines[leader].cut;
-  servers_.CommitLearner(leader, *ticket->membership.Find(id));
-  ticket->membership = own.group();
-  (void)Call(AddressOfMachine(machine), Adopt{*ticket});
+  servers_.CommitLearner(leader, *token->membership.Find(id));
+  token->membership = own.group();
+  (void)Call(AddressOfMachine(machine), Adopt{*token});
 }
 
 Status Operator::Prepare(const RecoveryRequest& request, const RecoveryPlan& confirmed,
@@ -208,11 +208,12 @@ Status Operator::Prepare(const RecoveryRequest& request, const RecoveryPlan& con
   if (Planted(Mutant::kNoSecondPlan) && plan.record.staged.empty()) plan = confirmed;
   if (Planted(Mutant::kAbsentNotNamed)) plan.absent.clear();
   if (request.source == Source::kFile) {
-    KIWI_ASSIGN_OR_RETURN(plan.record.staged,
-                          Call(plan.founders.front().address, WriteStaged{request.group.shard}));
+    KIWI_ASSIGN_OR_RETURN(plan.record.staged, Call(plan.initial_members.front().address,
+                                                   WriteStaged{request.group.shard}));
   }
   NotePlan(state_, request, plan);
-  if (Planted(Mutant::kDonorLast)) (void)Call(plan.founders.back().address, Adopt{plan.record});
+  if (Planted(Mutant::kDonorLast))
+    (void)Call(plan.initial_members.back().address, Adopt{plan.record});
   return {};
 }
 
@@ -268,7 +269,7 @@ Status Operator::RecoverFrom(int machine, Source source, raft::NodeId donor) {
   const auto is_behind = [this](const Surveyed& node) {
     const int m = MachineAt(node.address);
     return node.view && state_.machines[m].leader == m &&
-           state_.machines[m].checked.state == identity::State::kBehind;
+           state_.machines[m].checked.state == identity::State::kNeedsRecovery;
   };
   const bool asked = source != Source::kSurvivors || donor != raft::kNoNode ||
                      std::ranges::any_of(surveyed_, is_behind);
@@ -277,7 +278,7 @@ Status Operator::RecoverFrom(int machine, Source source, raft::NodeId donor) {
     if (Planted(Mutant::kEmptyCanLead) && node.view && node.view->disk == Disk::kEmpty)
       node.view->disk = Disk::kIntact;
   }
-  if (!asked && !Planted(Mutant::kRecoverAlways) && CanGoOn(seen, request.group))
+  if (!asked && !Planted(Mutant::kRecoverAlways) && CanContinue(seen, request.group))
     return {StatusCode::kAborted, "nothing to do"};
   KIWI_ASSIGN_OR_RETURN(const RecoveryPlan plan, PlanRecovery(request, surveyed_, servers_));
   const auto is_sound = [&](const Surveyed& node) {
@@ -285,7 +286,7 @@ Status Operator::RecoverFrom(int machine, Source source, raft::NodeId donor) {
     return m.leader != kNobody && m.leader == state_.machines[machine].leader &&
            !IsSuperseded(state_, m.drive.group());
   };
-  state_.Require(asked || !std::ranges::all_of(plan.founders, is_sound),
+  state_.Require(asked || !std::ranges::all_of(plan.initial_members, is_sound),
                  "2: recover ends a generation that can go on");
   for (const Machine& m : state_.machines) {
     const raft::Membership& group = m.drive.group();
@@ -293,7 +294,7 @@ Status Operator::RecoverFrom(int machine, Source source, raft::NodeId donor) {
                        !SameShard(group, plan.record.membership) ||
                        group.generation != plan.ended ||
                        FindMember(group, AddressOfMachine(machine)) == nullptr ||
-                       state_.machines[machine].drive.barred_by != group.generation,
+                       state_.machines[machine].drive.fenced_by != group.generation,
                    "2: recover at a barred node ends the generation that has barred it");
   }
   std::vector<std::vector<std::string>> commands;
@@ -313,7 +314,7 @@ Status Operator::RecoverFrom(int machine, Source source, raft::NodeId donor) {
 void Operator::FollowAdvice(int machine) {
   if (!state_.machines[machine].up) return;
   const auto [state, reason, advice] = servers_.Describe(machine);
-  if (state == identity::State::kBarred && advice == Advice::kNone) {  // "Stop this copy."
+  if (state == identity::State::kFenced && advice == Advice::kNone) {  // "Stop this copy."
     servers_.Wipe(machine);
     state_.machines[machine].Restart();
     return servers_.Disconnect();
@@ -323,7 +324,7 @@ void Operator::FollowAdvice(int machine) {
   if (recovered.code() == StatusCode::kInvalidArgument && advice != Advice::kAdd) {
     recovered = RecoverFrom(machine, Source::kFile, raft::kNoNode);
     if (!recovered.ok() && advice == Advice::kCreate && state_.layout->shard_size == 0)
-      return Create(state_.layout->founders, false);
+      return Create(state_.layout->initial_members, false);
     if (!recovered.ok()) (void)RecoverFrom(machine, Source::kNothing, raft::kNoNode);
     return;
   }
@@ -350,11 +351,11 @@ void Operator::Act() {
     case Verb::kReuse: {
       Surveyed stranger{AddressOfMachine(a), servers_.View(a)};
       stranger.view->caller.reset();  // It was founded elsewhere.
-      (void)servers_.Handle(a, Adopt{*PlanFounding({&stranger, 1}, 0, 1, servers_)});
+      (void)servers_.Handle(a, Adopt{*PlanBootstrap({&stranger, 1}, 0, 1, servers_)});
       return;
     }
     case Verb::kClone:
-      if (a == b || state_.machines[a].drive.kind == Disk::kBlank) return;
+      if (a == b || state_.machines[a].drive.kind == Disk::kUninitialized) return;
       state_.machines[b].drive = state_.machines[a].drive;
       state_.machines[b].drive.copy = true;
       state_.machines[b].Restart();
@@ -365,9 +366,9 @@ void Operator::Act() {
         (void)servers_.Handle(late->machine, late->request);
       return;
     case Verb::kCreate:
-      return Create(a == kAll ? state_.layout->founders : std::vector{a}, false);
+      return Create(a == kAll ? state_.layout->initial_members : std::vector{a}, false);
     case Verb::kJob:
-      return Create(state_.layout->founders, true);
+      return Create(state_.layout->initial_members, true);
     case Verb::kRecover:
       (void)RecoverFrom(std::max(a, 0), static_cast<Source>(b), std::max(c, 0));
       return;
@@ -407,12 +408,13 @@ int FindUnserved(State& state, int first) {
   for (int i = 0; i < state.size(); ++i) {
     const int m = (first + i) % state.size();
     if (state.machines[m].drive.group().cluster_id == 0 && clusters.size() > 1) continue;
-    const bool spare = state.machines[m].drive.kind == Disk::kBlank && !servers.View(m).caller &&
-                       std::ranges::count(state.layout->founders, m) == 0 &&
+    const bool spare = state.machines[m].drive.kind == Disk::kUninitialized &&
+                       !servers.View(m).caller &&
+                       std::ranges::count(state.layout->initial_members, m) == 0 &&
                        m >= state.layout->shard_size * static_cast<int>(kShards);
     const Condition condition = servers.Describe(m);
     if (spare || condition.state == identity::State::kServing) continue;
-    if (condition.advice != Advice::kNone || condition.state == identity::State::kBarred) return m;
+    if (condition.advice != Advice::kNone || condition.state == identity::State::kFenced) return m;
     found = m;
   }
   return found;
@@ -446,8 +448,8 @@ State Begin(const Layout& layout, uint64_t seed) {
   State state{.layout = &layout, .random = Random(seed)};
   state.machines.resize(layout.peers.size());
   for (int m = 0; m < state.size(); ++m) Servers(state).Wipe(m);
-  if (layout.founded) Play(state, {Verb::kCreate});
-  if (layout.shard_size != 0) Shards(state).Found();
+  if (layout.bootstrapped) Play(state, {Verb::kCreate});
+  if (layout.shard_size != 0) Shards(state).Bootstrap();
   return state;
 }
 

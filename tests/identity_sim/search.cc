@@ -25,18 +25,18 @@ Peers Listing(int machine, int first, int count, bool bootstrap) {
 
 // Shards of one node get a spare machine, for a copy.
 Layout Sharded(std::string_view name, int size) {
-  Layout layout{.name = name, .founded = true, .shard_size = size};
+  Layout layout{.name = name, .bootstrapped = true, .shard_size = size};
   for (int m = 0; m < size * static_cast<int>(kShards); ++m) {
     layout.peers.push_back(Listing(m, m - m % size, size, /*bootstrap=*/false));
-    if (m < size) layout.founders.push_back(m);
+    if (m < size) layout.initial_members.push_back(m);
   }
   if (size == 1) layout.peers.push_back({.cluster_enabled = true});
   return layout;
 }
 
 std::vector<Layout> MakeLayouts() {
-  Layout files{.name = "files", .founders = {0, 1, 2}, .founded = true};
-  Layout chart{.name = "chart", .founders = {0, 1, 2}, .hosts_by_pattern = true};
+  Layout files{.name = "files", .initial_members = {0, 1, 2}, .bootstrapped = true};
+  Layout chart{.name = "chart", .initial_members = {0, 1, 2}, .hosts_by_pattern = true};
   for (int m = 0; m < 3; ++m) {
     files.peers.push_back(Listing(m, 0, 3, /*bootstrap=*/true));
     chart.peers.push_back(Listing(m, 0, 3, /*bootstrap=*/false));
@@ -97,7 +97,7 @@ Actions Alphabet(const Layout& layout) {
       {.verb = Verb::kRecover, .a = 0, .slip = Slip::kStop, .slip_at = 1},
       {.verb = Verb::kRecover, .a = 1, .rounds = 0},
   };
-  if (!layout.founded) {
+  if (!layout.bootstrapped) {
     actions.push_back({Verb::kJob});
     actions.push_back({.verb = Verb::kJob, .rounds = 0, .slip = Slip::kStop, .slip_at = 1});
   }

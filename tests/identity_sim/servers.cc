@@ -43,12 +43,12 @@ NodeView Servers::View(int machine) const {
       .self = {.id = d.node,
                .raft_host = address.host,
                .raft_port = address.port,
-               .incarnation = d.id,
+               .disk_id = d.id,
                .feature_level = raft::kBaseFeatureLevel},
       .peers = m.foreign ? Peers{} : state_.layout->peers[machine],
       .disk = d.kind,
       .membership = d.group(),
-      .barred_by = d.barred_by,
+      .fenced_by = d.fenced_by,
       .removed = d.removed,
       .maybe_short = d.maybe_short && !Planted(Mutant::kShortLogTrusted),
       .diverged = d.diverged,
@@ -60,13 +60,13 @@ NodeView Servers::View(int machine) const {
   };
   if (d.record) view.record = *d.record;
   if (Planted(Mutant::kListIgnored) && !view.peers.bootstrap) view.peers.may_add = true;
-  for (int other = 0; view.adrift() && other < state_.size(); ++other) {
+  for (int other = 0; view.orphaned() && other < state_.size(); ++other) {
     const Drive& d2 = drive(other);
     if (!Reaches(other, machine) || !Lists(d2.group(), machine)) continue;
     const NodeView greeter{
         .disk = d2.kind,
         .membership = {.cluster_id = d2.group().cluster_id, .shard = d2.group().shard},
-        .barred_by = d2.barred_by,
+        .fenced_by = d2.fenced_by,
         .removed = d2.removed};
     if (IsCaller(view, greeter) && !Planted(Mutant::kCallerIgnored))
       view.caller = AddressOfMachine(other);
@@ -75,7 +75,7 @@ NodeView Servers::View(int machine) const {
 }
 
 Condition Servers::Describe(int machine) {
-  if (drive(machine).kind == Disk::kBlank) return Enter(machine, /*act=*/false);
+  if (drive(machine).kind == Disk::kUninitialized) return Enter(machine, /*act=*/false);
   const bool led = state_.machines[machine].leader != kNobody;
   if (led) return drive(machine).log.shard ? state_.machines[machine].checked : Condition();
   const Condition condition = ConditionOf(View(machine));
@@ -87,9 +87,9 @@ Condition Servers::Describe(int machine) {
 Result<std::string> Servers::Handle(int machine, const Request& request) {
   Drive& d = drive(machine);
   if (const auto* const adopt = std::get_if<Adopt>(&request)) {
-    KIWI_RETURN_IF_ERROR(Take(machine, adopt->ticket));
-  } else if (const auto* const bar = std::get_if<identity::Bar>(&request)) {
-    Bar(machine, bar->successor);
+    KIWI_RETURN_IF_ERROR(Take(machine, adopt->token));
+  } else if (const auto* const fence = std::get_if<identity::Fence>(&request)) {
+    Fence(machine, fence->successor);
   } else if (std::holds_alternative<StageOwn>(request)) {
     if (d.log.index == 0) return Status(StatusCode::kInvalidArgument, "no data");
     d.staged = d.log;
@@ -115,7 +115,7 @@ void Servers::Wipe(int machine) {
 bool Servers::Runs(int machine) const {
   const Drive& d = drive(machine);
   return state_.machines[machine].up && (d.kind == Disk::kIntact || d.kind == Disk::kEmpty) &&
-         (d.barred_by == 0 || Planted(Mutant::kBarIgnored)) && !d.removed && !d.diverged;
+         (d.fenced_by == 0 || Planted(Mutant::kFenceIgnored)) && !d.removed && !d.diverged;
 }
 
 bool Servers::Connects(int leader, int machine) const {
@@ -124,7 +124,7 @@ bool Servers::Connects(int leader, int machine) const {
   if (!Runs(machine) || !Reaches(leader, machine) || d.group().generation != group.generation)
     return false;
   const raft::Member* const member = group.Find(d.node);
-  if (member == nullptr || (member->incarnation != d.id && !Planted(Mutant::kAnyDiskVotes)))
+  if (member == nullptr || (member->disk_id != d.id && !Planted(Mutant::kAnyDiskVotes)))
     return false;
   const int home = MachineAt(AddressOf(*member));
   if (machine != leader && d.node == drive(leader).node) return false;
@@ -250,7 +250,7 @@ bool Servers::Lead(int leader) {
     } else if (state_.machines[m].leader == kNobody && Runs(m) && Reaches(leader, m) &&
                d.group().generation == group.generation && Lists(d.group(), leader) &&
                d.group().index <= group.index &&
-               std::ranges::count(group.members, d.id, &raft::Member::incarnation) == 0) {
+               std::ranges::count(group.members, d.id, &raft::Member::disk_id) == 0) {
       d.removed = changed = true;
     }
   }
@@ -305,45 +305,45 @@ void Servers::Serve() {
 
 // --- Identity ---
 
-Status Servers::Take(int machine, const Ticket& ticket) {
+Status Servers::Take(int machine, const JoinToken& token) {
   NodeView self = View(machine);
-  state_.Require(ticket.Valid(), "a ticket is not valid");
+  state_.Require(token.Valid(), "a ticket is not valid");
   if (Planted(Mutant::kClusterIdIgnored)) self.membership = {};
-  if (HasTaken(self, ticket)) return {};
-  KIWI_RETURN_IF_ERROR(CheckTicket(self, ticket));
+  if (HasTaken(self, token)) return {};
+  KIWI_RETURN_IF_ERROR(CheckToken(self, token));
   Drive& old = drive(machine);
-  Drive next{.node = FindSeat(ticket, self)->node, .kind = Disk::kEmpty};
-  next.id = ticket.membership.Find(next.node)->incarnation;
-  if (ticket.donor == raft::kNoNode || ticket.donor == next.node) {
+  Drive next{.node = FindReservation(token, self)->node, .kind = Disk::kEmpty};
+  next.id = token.membership.Find(next.node)->disk_id;
+  if (token.donor == raft::kNoNode || token.donor == next.node) {
     next.kind = Disk::kIntact;
-    next.record = std::make_shared<Ticket>(ticket);
-    if (ticket.donor == next.node) next.log = ticket.staged.empty() ? old.log : *old.staged;
+    next.record = std::make_shared<JoinToken>(token);
+    if (token.donor == next.node) next.log = token.staged.empty() ? old.log : *old.staged;
     ++next.log.index;
-    ApplyCommands(ticket, &next.log);
+    ApplyCommands(token, &next.log);
   }
-  next.log.membership = std::make_shared<raft::Membership>(ticket.membership);
+  next.log.membership = std::make_shared<raft::Membership>(token.membership);
   next.checkpoint = next.log;
   next.stored = next.log.writes;
   next.copy = old.copy;
-  NoteTicket(state_, machine, ticket, next.log);
+  NoteToken(state_, machine, token, next.log);
   old = std::move(next);
   state_.machines[machine].Restart();
   Disconnect();
   return {};
 }
 
-void Servers::Bar(int machine, const raft::Membership& successor) {
-  if (!IsBarredBy(View(machine), successor)) return;
-  drive(machine).barred_by = successor.generation;
-  drive(machine).was_barred = true;
+void Servers::Fence(int machine, const raft::Membership& successor) {
+  if (!IsFencedBy(View(machine), successor)) return;
+  drive(machine).fenced_by = successor.generation;
+  drive(machine).was_fenced = true;
   Disconnect();
 }
 
 bool Servers::Hear(int machine, const NodeView& self, const NodeView& other) {
-  if (const Ticket* const record = OfferedRecord(self, other))
+  if (const JoinToken* const record = OfferedRecord(self, other))
     return !HasTaken(self, *record) && Take(machine, *record).ok();
-  if (!IsBarredBy(self, NewestKnown(other)) || Planted(Mutant::kNoGreeting)) return false;
-  Bar(machine, NewestKnown(other));
+  if (!IsFencedBy(self, NewestKnown(other)) || Planted(Mutant::kNoGreeting)) return false;
+  Fence(machine, NewestKnown(other));
   return true;
 }
 
@@ -353,7 +353,7 @@ bool Servers::Greet(int from, int to) {
   if (from == to || a.removed || !Reaches(from, to) || !Lists(a.group(), to)) return false;
   // Saves time: neither has anything to tell.
   if (a.group().generation == b.group().generation &&
-      (a.barred_by == b.barred_by && !a.record && !b.record)) {
+      (a.fenced_by == b.fenced_by && !a.record && !b.record)) {
     return false;
   }
   const NodeView caller = View(from);
@@ -378,35 +378,35 @@ Status Servers::Ask(int machine, const NodeView& self, int leader, bool act) {
     return {StatusCode::kBusy, "no leader"};
   const Drive& d = drive(leader);
   const raft::Member* const known = FindMember(d.group(), AddressOfMachine(machine));
-  KIWI_ASSIGN_OR_RETURN(Ticket ticket,
+  KIWI_ASSIGN_OR_RETURN(JoinToken token,
                         Admit(d.group(), d.node, self, known, Connects(leader, machine), *this));
   if (!act) return {};
-  CommitLearner(leader, *ticket.membership.Find(ticket.seats.front().node));
-  ticket.membership = d.group();
-  return Take(machine, ticket);
+  CommitLearner(leader, *token.membership.Find(token.reservations.front().node));
+  token.membership = d.group();
+  return Take(machine, token);
 }
 
-Status Servers::Found(int machine, const NodeView& self) {
+Status Servers::Bootstrap(int machine, const NodeView& self) {
   std::vector<Surveyed> nodes = SurveyFrom(machine, self.peers.listed);
   nodes.push_back({.address = AddressOfMachine(machine), .view = self});
   for (Surveyed& node : nodes) {
     if (Planted(Mutant::kSilentPeerIgnored)) node.view->peers.may_add = true;
   }
-  KIWI_ASSIGN_OR_RETURN(const Ticket record, PlanFounding(nodes, 0, 1, *this));
-  NoteFounding(state_, record);
+  KIWI_ASSIGN_OR_RETURN(const JoinToken record, PlanBootstrap(nodes, 0, 1, *this));
+  NoteBootstrap(state_, record);
   // The other founders get the record in later rounds.
-  return Take(MachineAt(record.seats.front().address), record);
+  return Take(MachineAt(record.reservations.front().address), record);
 }
 
 Condition Servers::Enter(int machine, bool act) {
   const NodeView self = View(machine);
   const std::vector<Surveyed> contacts = SurveyFrom(machine, ContactsOf(self));
   for (const Surveyed& contact : contacts) {
-    const Ticket* const record = contact.view ? OfferedRecord(self, *contact.view) : nullptr;
+    const JoinToken* const record = contact.view ? OfferedRecord(self, *contact.view) : nullptr;
     if (act && record != nullptr && Take(machine, *record).ok()) return {};
   }
   Step step = NextStep(self, contacts);
-  if (step.action == Step::Action::kFound && act && Found(machine, self).ok()) return {};
+  if (step.action == Step::Action::kBootstrap && act && Bootstrap(machine, self).ok()) return {};
   if (step.action == Step::Action::kAsk) {
     const Status asked = Ask(machine, self, MachineAt(step.leader), act);
     if (act && asked.ok()) return {};
@@ -424,8 +424,8 @@ bool Servers::Run(int rounds) {
     Serve();  // Before the greetings, so that old disks get their chance.
     for (int pair = 0; pair < size * size; ++pair) changed |= Greet(pair / size, pair % size);
     for (int m = 0; m < size; ++m) {
-      const bool asks =
-          drive(m).kind == Disk::kBlank || (drive(m).removed && state_.layout->hosts_by_pattern);
+      const bool asks = drive(m).kind == Disk::kUninitialized ||
+                        (drive(m).removed && state_.layout->hosts_by_pattern);
       if (state_.machines[m].up && asks)
         changed |= Enter(m, /*act=*/true).state == identity::State::kServing;
     }

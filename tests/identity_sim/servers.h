@@ -61,9 +61,9 @@ class Servers {
   // Takes one step of a node that is no member, unless `act` is false. Returns its condition afterwards.
   Condition Enter(int machine, bool act);
   Status Ask(int machine, const NodeView& self, int leader, bool act);
-  Status Found(int machine, const NodeView& self);
-  Status Take(int machine, const Ticket& ticket);
-  void Bar(int machine, const raft::Membership& successor);
+  Status Bootstrap(int machine, const NodeView& self);
+  Status Take(int machine, const JoinToken& token);
+  void Fence(int machine, const raft::Membership& successor);
   void CheckRest();
 
   State& state_;

@@ -20,7 +20,7 @@ using Verdict = identity::State;
 uint64_t Progress(const State& state) {
   uint64_t sum = state.parents.size();
   for (const Machine& m : state.machines)
-    sum = sum * 31 + static_cast<uint64_t>(m.checked.state) + m.drive.barred_by;
+    sum = sum * 31 + static_cast<uint64_t>(m.checked.state) + m.drive.fenced_by;
   return sum;
 }
 
@@ -30,7 +30,7 @@ std::vector<std::vector<std::string>> CommandsFor(const shards::GenerationStart&
   return {{Encode(start), std::to_string(start.users.version)}};
 }
 
-void ApplyCommands(const Ticket& record, Log* log) {
+void ApplyCommands(const JoinToken& record, Log* log) {
   for (const std::vector<std::string>& command : record.commands) {
     auto next = std::make_shared<ShardState>(log->shard ? *log->shard : ShardState());
     shards::BeginGeneration(*next, *Decode<shards::GenerationStart>(command[0]));
@@ -39,7 +39,7 @@ void ApplyCommands(const Ticket& record, Log* log) {
   }
 }
 
-void Shards::Found() {
+void Shards::Bootstrap() {
   const int first = state_.machines[0].leader;
   const int size = state_.layout->shard_size;
   (void)Apply(first, shards::CreateDirectory{shards::DescribeShard(*log(first).membership)});
@@ -47,7 +47,7 @@ void Shards::Found() {
     std::vector<Surveyed> nodes;
     for (int m = static_cast<int>(id - 1) * size; std::ssize(nodes) < size; ++m)
       nodes.push_back({AddressOfMachine(m), servers_.View(m)});
-    Ticket record = *PlanFounding(nodes, log(first).membership->cluster_id, id, servers_);
+    JoinToken record = *PlanBootstrap(nodes, log(first).membership->cluster_id, id, servers_);
     (void)Apply(first, shards::ReserveShardId{id});
     shards::GenerationStart start{.id = id, .directory = log(first).shard->directory};
     start.directory.Put(shards::DescribeShard(record.membership));
@@ -69,23 +69,23 @@ bool Shards::Serves(int machine) const {
 
 // A connection bars a disk if the other side lists a later generation of its shard.
 int Shards::Route(int machine, ShardId id) {
-  const auto bars = [this](int knower, int other) {
+  const auto fences = [this](int knower, int other) {
     const raft::Membership& group = *log(other).membership;
     const shards::ShardInfo* const entry = log(knower).shard->directory.Find(group.shard);
     if (entry == nullptr || entry->generation <= group.generation) return false;
-    (void)servers_.Handle(other, Bar{{.cluster_id = group.cluster_id,
-                                      .shard = group.shard,
-                                      .generation = entry->generation}});
+    (void)servers_.Handle(other, Fence{{.cluster_id = group.cluster_id,
+                                        .shard = group.shard,
+                                        .generation = entry->generation}});
     return true;
   };
   const shards::ShardInfo* const listed = log(machine).shard->directory.Find(id);
   int found = kNobody;
   for (int m = 0; listed != nullptr && m < state_.size(); ++m) {
     if (state_.machines[m].leader != m || !log(m).shard || log(m).shard->id != id ||
-        !servers_.Reaches(machine, m) || bars(machine, m)) {
+        !servers_.Reaches(machine, m) || fences(machine, m)) {
       continue;
     }
-    if (bars(m, machine)) return kNobody;
+    if (fences(m, machine)) return kNobody;
     const bool known =
         std::ranges::count(listed->nodes, AddressOfMachine(m), &shards::NodeInfo::address) != 0;
     if (found == kNobody || (known && !Serves(found)) || (Serves(m) && !Serves(found))) found = m;
@@ -156,7 +156,7 @@ shards::Standing Shards::Present(int leader) const {
 void Shards::Settle(int machine, const Condition& verdict) {
   Condition& checked = state_.machines[machine].checked;
   if (checked.state == Verdict::kWaiting ||
-      (checked.state == Verdict::kServing && verdict.state >= Verdict::kBehind)) {
+      (checked.state == Verdict::kServing && verdict.state >= Verdict::kNeedsRecovery)) {
     checked = {verdict.state, "", verdict.advice};
   }
 }
@@ -193,9 +193,9 @@ void Shards::CheckIn(int leader) {
 Condition Shards::Testify(int witness, int leader) {
   const shards::Standing subject = Present(leader);
   const shards::Standing own = Present(witness);
-  if (const Condition verdict = Judge(own, subject); verdict.state >= Verdict::kBehind)
+  if (const Condition verdict = Judge(own, subject); verdict.state >= Verdict::kNeedsRecovery)
     Settle(witness, verdict);
-  if (state_.machines[witness].checked.state >= Verdict::kBehind) return Machine().checked;
+  if (state_.machines[witness].checked.state >= Verdict::kNeedsRecovery) return Machine().checked;
   std::vector<Surveyed> places;
   for (const Address& address : PlacesOfCopies(subject, own.state.directory)) {
     const int m = MachineAt(address);

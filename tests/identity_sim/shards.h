@@ -14,7 +14,7 @@ namespace kiwi::identity::sim {
 
 // Returns the commands of a founding record.
 std::vector<std::vector<std::string>> CommandsFor(const shards::GenerationStart& start);
-void ApplyCommands(const Ticket& record, Log* log);
+void ApplyCommands(const JoinToken& record, Log* log);
 
 // Keeps a reference to the state, and has none of its own.
 class Shards {
@@ -22,7 +22,7 @@ class Shards {
   explicit Shards(State& state) : state_(state), servers_(state) {}
 
   // Makes shards of the layout's other machines, and spreads the slots. Shard 1 must run.
-  void Found();
+  void Bootstrap();
   // Both return true if they have changed anything. Work is immediate, and Gossip is periodic.
   bool Work();
   bool Gossip();

@@ -39,18 +39,18 @@ class Hasher {
     for (const raft::Member& member : group.members) {
       const uint64_t votes = std::ranges::count(group.voters, member.id);
       Add(member.id << 16 | MachineAt(AddressOf(member)) << 1 | votes);
-      AddId(member.incarnation);
+      AddId(member.disk_id);
     }
   }
-  void Add(const Ticket* ticket) {
-    Add(ticket != nullptr ? ticket->donor + 1 : 0);
-    if (ticket == nullptr) return;
-    Add(ticket->membership);
-    for (const Seat& seat : ticket->seats) AddId(seat.disk);
+  void Add(const JoinToken* token) {
+    Add(token != nullptr ? token->donor + 1 : 0);
+    if (token == nullptr) return;
+    Add(token->membership);
+    for (const Reservation& reservation : token->reservations) AddId(reservation.disk);
   }
   void Add(const Drive& d) {
     AddId(d.id);
-    AddGeneration(d.barred_by);
+    AddGeneration(d.fenced_by);
     Add(d.node << 8 | static_cast<uint64_t>(d.kind) << 5 | d.removed << 4 | d.maybe_short << 3 |
         d.diverged << 2 | d.copy << 1 | d.staged.has_value());
     Add(d.record.get());

@@ -35,8 +35,8 @@ using Writes = std::bitset<kWritesMax>;
 struct Layout {
   std::string_view name;
   std::vector<Peers> peers;
-  std::vector<int> founders;  // The machines that create and the job name.
-  bool founded = false;       // The cluster runs before the first action.
+  std::vector<int> initial_members;  // The machines that create and the job name.
+  bool bootstrapped = false;         // The cluster runs before the first action.
   bool hosts_by_pattern = false;
   int shard_size = 0;  // Unless it is 0, the first machines form kShards shards of this size.
 };
@@ -60,19 +60,19 @@ struct Log {
 struct Drive {
   uint64_t id = 0;
   raft::NodeId node = raft::kNoNode;
-  Disk kind = Disk::kBlank;
+  Disk kind = Disk::kUninitialized;
   Log log;
   Log checkpoint;
-  uint64_t barred_by = 0;
+  uint64_t fenced_by = 0;
   bool removed = false;
   bool maybe_short = false;
   bool diverged = false;
-  std::shared_ptr<const Ticket> record;
+  std::shared_ptr<const JoinToken> record;
   std::optional<Log> staged;
 
   // Only the checks use these.
   Writes stored;  // All writes that it has acknowledged, even if damage has lost them since.
-  bool was_barred = false;
+  bool was_fenced = false;
   bool copy = false;  // It was put back or cloned, and no leader has brought it up to date.
 
   const raft::Membership& group() const { return *log.membership; }
@@ -140,7 +140,7 @@ struct State {
   std::vector<size_t> parents{0};  // The tree of all committed entries.
 
   std::array<std::optional<Log>, kShards + 1> backups;  // By shard.
-  std::shared_ptr<const Ticket> job_record;
+  std::shared_ptr<const JoinToken> job_record;
   std::shared_ptr<const LateRequest> late;
 
   std::vector<Write> writes;

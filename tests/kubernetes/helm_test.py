@@ -119,12 +119,12 @@ class Release:
                 pod.deleted.set()
             join_all(pods)
 
-    def await_blank(self, *names):
-        def blank():
+    def await_uninitialized(self, *names):
+        def uninitialized():
             pods = self.kubelet.servers()
             return all(name in pods and not pods[name].ready
                        and str(self.ask(pods[name], "GET", "key")).startswith("LOADING blank") for name in names)
-        wait_until(f"{names} are blank", blank, SECONDS, 1)
+        wait_until(f"{names} are blank", uninitialized, SECONDS, 1)
 
 
 class Load(threading.Thread):
@@ -236,7 +236,7 @@ def test_a_single_node_serves_and_cannot_grow(plane, tmp_path):
         assert "between a single node and a cluster" in helm_set(api, "replicas=3").stderr
 
         release.lose("kiwi-0")
-        release.await_blank("kiwi-0")
+        release.await_uninitialized("kiwi-0")
         release.upgrade("recover.generation=1,recover.from=empty")
         assert release.ask(release.settle(1)["kiwi-0"], "SET", "key", 1) == "OK"
 
@@ -276,7 +276,7 @@ def install_everything(api, *values):
 
 
 @soak
-def test_a_release_that_has_lost_all_volumes_stays_blank_until_it_is_recovered(plane, tmp_path):
+def test_a_release_that_has_lost_all_volumes_stays_uninitialized_until_it_is_recovered(plane, tmp_path):
     api = plane.namespace("restore")
     tls = install_everything(api, "backup.keep=2")
     with kubelet_of(api, tmp_path) as kubelet:
@@ -304,7 +304,7 @@ def test_a_release_that_has_lost_all_volumes_stays_blank_until_it_is_recovered(p
             api.delete("PersistentVolumeClaim", f"data-{name}")
         wait_until("only the backups are left", lambda: len(api.list("PersistentVolumeClaim")) == 1, SECONDS, 1)
         assert "was created before" in release.upgrade(f"{EVERYTHING},backup.keep=1", "Failed")
-        release.await_blank(*pods)
+        release.await_uninitialized(*pods)
         release.back_up("Failed")
         assert sorted(volume.glob("kiwi-*")) == backups
 
@@ -318,9 +318,9 @@ def test_a_release_that_has_lost_all_volumes_stays_blank_until_it_is_recovered(p
         release.upgrade("backup.keep=3")
         assert release.ask(pod, "EXISTS", "later") == 1
         release.lose(*pods)
-        release.await_blank(*pods)
+        release.await_uninitialized(*pods)
         release.upgrade("backup.keep=4")
-        release.await_blank(*pods)
+        release.await_uninitialized(*pods)
 
 
 @soak
@@ -332,7 +332,7 @@ def test_one_value_recovers_from_the_loss_of_a_majority(plane, tmp_path):
         with Load(release) as load:
             load.check(release.settle(3))
         release.lose("kiwi-0", "kiwi-1")
-        release.await_blank("kiwi-0", "kiwi-1")
+        release.await_uninitialized("kiwi-0", "kiwi-1")
         release.upgrade("recover.generation=1")
         for pod in release.settle(3).values():
             assert release.ask(pod, "EXISTS", *load.acknowledged) == len(load.acknowledged)
@@ -525,7 +525,7 @@ def test_a_backup_recovers_one_shard_or_all(plane, tmp_path, replicas):
 
         second = [f"kiwi-shard2-{number}" for number in range(replicas)]
         release.lose(*second)
-        release.await_blank(*second)
+        release.await_uninitialized(*second)
         release.upgrade("recover.shard=2,recover.generation=1,recover.from=backup")
         release.check([1, 2], replicas)
         release.back_up()

@@ -169,7 +169,7 @@ def test_the_rules_pass_their_unit_tests():
     subprocess.run(["promtool", "test", "rules", RULES.with_name("kiwi_test.yml")], check=True)
 
 
-def test_old_disks_raise_a_critical_alert_until_they_meet_their_successor_and_are_barred(start_cluster):
+def test_old_disks_raise_a_critical_alert_until_they_meet_their_successor_and_are_fenced(start_cluster):
     cluster = start_cluster({"raft.secret": "s" * 32}, metrics=True)
     *old, survivor = cluster.servers
     for server in old:

@@ -570,7 +570,7 @@ class Repair(ThreeNodes):
         self.await_repair()
 
 
-class Founding(ThreeNodes):
+class Bootstrap(ThreeNodes):
     """Three blank nodes found a cluster. Once a node has shown its id, there is never another one."""
 
     def record(self):
@@ -768,5 +768,5 @@ class Migration(Scenario):
 
 
 SCENARIOS = [First, Fresh, LogDir, Steady, WaitAof, Killed, SyncFails, Config, Rotate, NewKey, RetireKey, UnsyncedKey,
-             Backup, Archive, LaxArchive, Restore, Failover, Votes, Snapshot, Repair, Founding, Replace, Recover,
+             Backup, Archive, LaxArchive, Restore, Failover, Votes, Snapshot, Repair, Bootstrap, Replace, Recover,
              RecoverBackup, Deposed, Join, ToldToJoin, Migration]

@@ -16,12 +16,12 @@ bool Simulation::Accepts(const Node& node, const Node& peer) {
   if (!node.up) return true;  // checked again later
   const raft::Membership& own = node.raw->membership();
   const raft::Member* const known = own.Find(peer.id);
-  if (known == nullptr || known->incarnation == 0 || known->incarnation == peer.log_id) return true;
+  if (known == nullptr || known->disk_id == 0 || known->disk_id == peer.log_id) return true;
   if (!peer.up) return false;
   // This node may be behind, and then only the peer can tell it what has changed.
   const raft::Membership& newer = peer.raw->membership();
   const raft::Member* const self = newer.Find(peer.id);
-  return newer.index > own.index && self != nullptr && self->incarnation == peer.log_id;
+  return newer.index > own.index && self != nullptr && self->disk_id == peer.log_id;
 }
 
 void Simulation::EmptyDisk(Node& node) {
@@ -44,9 +44,9 @@ void Simulation::LetBackIn() {
   if (emptied_ == raft::kNoNode || leader == nullptr) return;
   const Node& node = *Find(emptied_);
   const raft::Membership& conf = leader->raw->membership();
-  const raft::Member member{.id = emptied_, .incarnation = node.log_id};
+  const raft::Member member{.id = emptied_, .disk_id = node.log_id};
   ConfChange change;
-  if (conf.Find(emptied_)->incarnation != node.log_id) {
+  if (conf.Find(emptied_)->disk_id != node.log_id) {
     change.steps = {{ConfChangeType::kAddLearner, emptied_}};
     change.members = {member};
   } else if (raft::IsVoter(conf, emptied_)) {
@@ -69,9 +69,9 @@ void Simulation::LeaveOutEmptied() {
   if (emptied_ == raft::kNoNode) return;
   Node& node = *Find(emptied_);
   const raft::Member* const known = LatestConf().Find(emptied_);
-  if (known != nullptr && known->incarnation == node.log_id) return;
+  if (known != nullptr && known->disk_id == node.log_id) return;
   CrashNode(node, false);
-  ++node.incarnation;  // no restart either
+  ++node.run_id;  // no restart either
   node.corrupt = true;
 }
 

@@ -22,7 +22,7 @@ void Simulation::StartProposer(Node& node) {
       .finish = [this, &node](uint32_t value,
                               WriteResult result) { FinishWrite(node, value, result); }};
   node.proposer =
-      std::make_unique<SimProposer>(static_cast<uint16_t>(node.incarnation), std::move(parts));
+      std::make_unique<SimProposer>(static_cast<uint16_t>(node.run_id), std::move(parts));
 }
 
 void Simulation::BatchProposals(Node& node) {

@@ -117,7 +117,7 @@ void Simulation::StartNode(Node& node) {
 }
 
 void Simulation::RestartNow(Node& node) {
-  ++node.incarnation;  // This cancels the scheduled restart.
+  ++node.run_id;  // This cancels the scheduled restart.
   StartNode(node);
 }
 
@@ -143,7 +143,7 @@ void Simulation::CrashNode(Node& node, bool restart, bool loses_end) {
   if (loses_end && node.disk.LoseEnd(&random_)) ++report_.acknowledged_lost;
   node.log_maybe_truncated |= loses_end;
   node.up = false;
-  ++node.incarnation;
+  ++node.run_id;
   node.raw.reset();
   node.to_apply.clear();
   node.batches.clear();

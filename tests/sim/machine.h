@@ -22,7 +22,7 @@ struct Record {
   // Names the node that forwarded the write. All fields are 0 for a leader's own write.
   struct Origin {
     uint16_t node = 0;
-    uint16_t incarnation = 0;
+    uint16_t run_id = 0;
     uint32_t sequence = 0;
   };
   struct Write {

@@ -41,7 +41,7 @@ class PoisonSimulation {
   // A record fails on a node with this chance. A silent one fails by a kill, which runs no handler.
   struct Nature {
     uint64_t percent = 0;
-    raft::NodeId spared = raft::kNoNode;
+    raft::NodeId immune = raft::kNoNode;
     bool silent = false;
   };
   struct LogEntry {
@@ -163,7 +163,7 @@ class PoisonSimulation {
       return true;
     }
     const Nature& nature = At(position.index).records[position.record];
-    const bool fails = node.id != nature.spared && random_.Below(100) < nature.percent;
+    const bool fails = node.id != nature.immune && random_.Below(100) < nature.percent;
     // The mark of a slow record is written in advance, and a kill may come before it is cleared.
     const bool killed_after = !fails && nature.percent != 0 && !healing_ && random_.OneIn(3);
     if (!fails) finished_.insert(position);
@@ -247,10 +247,10 @@ class PoisonSimulation {
     for (Nature& nature : next.records) {
       if (!random_.OneIn(6)) continue;
       nature = {.percent = random_.OneIn(2) ? 100u : 70u,
-                .spared = random_.OneIn(3) ? 1 + random_.Below(nodes_.size()) : raft::kNoNode,
+                .immune = random_.OneIn(3) ? 1 + random_.Below(nodes_.size()) : raft::kNoNode,
                 .silent = random_.OneIn(6)};
     }
-    if (removal_ != 0) next.records.back() = {.percent = 100, .spared = At(removal_).removed};
+    if (removal_ != 0) next.records.back() = {.percent = 100, .immune = At(removal_).removed};
     Append(std::move(next));
   }
 

@@ -18,8 +18,8 @@ void SimProposer::SimProposal::Failed(raft::ProposalError /*error*/) {
   throw Violation("proposals: the tracker ends a proposal that it has only borrowed");
 }
 
-SimProposer::SimProposer(uint16_t incarnation, Parts parts)
-    : incarnation_(incarnation),
+SimProposer::SimProposer(uint16_t run_id, Parts parts)
+    : run_id_(run_id),
       parts_(std::move(parts)),
       tracker_(parts_.core->id()),
       leader_changed_us_(now_us()) {}
@@ -131,7 +131,7 @@ bool SimProposer::Send(std::span<const raft::SequencedProposal> proposals) {
   ForwardMessage message{.term = tracker_.term()};
   for (const auto& [sequence, proposal] : proposals) {
     message.records.push_back({.origin = {.node = static_cast<uint16_t>(parts_.core->id()),
-                                          .incarnation = incarnation_,
+                                          .run_id = run_id_,
                                           .sequence = static_cast<uint32_t>(sequence)},
                                .write = Own(proposal).record.write});
   }
@@ -179,7 +179,7 @@ std::vector<Record::Write> SimProposer::Apply(const raft::Entry& entry) {
     committed_.pop_front();
   } else {
     for (const auto& [origin, write] : records) {
-      const bool ours = origin.node == parts_.core->id() && origin.incarnation == incarnation_;
+      const bool ours = origin.node == parts_.core->id() && origin.run_id == run_id_;
       raft::Proposal* const proposal = ours ? tracker_.OnApplying(origin.sequence) : nullptr;
       proposal != nullptr ? run(proposal) : writes.push_back(write);
     }
@@ -220,7 +220,7 @@ void SimProposer::OnForward(const ForwardMessage& message, bool overloaded) {
   using Verdict = raft::ProposalTracker::Verdict;
   for (const Record& record : message.records) {
     const raft::Origin origin{.node = record.origin.node,
-                              .incarnation = record.origin.incarnation,
+                              .run_id = record.origin.run_id,
                               .sequence = record.origin.sequence};
     const Verdict verdict = tracker_.OnReceived(origin, message.term);
     if (verdict == Verdict::kDuplicate) {
@@ -242,7 +242,7 @@ void SimProposer::OnForward(const ForwardMessage& message, bool overloaded) {
 }
 
 void SimProposer::OnRefusal(const Refusal& refusal) {
-  if (refusal.origin.incarnation != incarnation_) return;
+  if (refusal.origin.run_id != run_id_) return;
   raft::Proposal* const proposal = tracker_.OnRefused(refusal.origin.sequence);
   ++(proposal == nullptr ? parts_.report->refusals_ignored : parts_.report->refusals_believed);
   if (proposal == nullptr) return;

@@ -52,7 +52,7 @@ class SimProposer {
     std::function<void(uint32_t value, WriteResult)> finish;
   };
 
-  SimProposer(uint16_t incarnation, Parts parts);
+  SimProposer(uint16_t run_id, Parts parts);
 
   void Propose(Record::Write write);
   // Makes the write decline retries, as that of a client who has left does.
@@ -127,7 +127,7 @@ class SimProposer {
   void Finish(SimProposal& proposal, WriteResult result, bool worth_retrying = true);
   void ForbidTracked(FunctionRef<bool(const Attempt&)> forbidden, const char* violation) const;
 
-  const uint16_t incarnation_;
+  const uint16_t run_id_;
   const Parts parts_;
   raft::ProposalTracker tracker_;
   std::deque<SimProposal> proposals_;  // Finished ones stay, so that a second outcome is noticed.

@@ -80,7 +80,7 @@ Simulation::Simulation(uint64_t seed, uint64_t max_events, bool trace)
       [](const char* violated) { throw Violation(std::string("node invariant: ") + violated); });
   for (NodeId id = 1; id <= profile_.first_voters; ++id) {
     first_conf_.voters.push_back(id);
-    first_conf_.Put({.id = id, .incarnation = 1});
+    first_conf_.Put({.id = id, .disk_id = 1});
   }
   for (size_t i = 0; i < profile_.first_voters; ++i) AddNode();
   clients_.resize(profile_.clients);
@@ -112,7 +112,7 @@ void Simulation::Schedule(Time delay, EventKind kind, uint32_t slot, uint64_t ar
   event.slot = slot;
   event.arg = arg;
   if (kind <= EventKind::kUnreachable && kind != EventKind::kDeliver) {
-    event.incarnation = nodes_[slot]->incarnation;
+    event.run_id = nodes_[slot]->run_id;
   }
   events_.push(event);
 }
@@ -155,7 +155,7 @@ void Simulation::Dispatch(const Event& event) {
 
 void Simulation::DispatchToNode(const Event& event) {
   Node& node = SlotOf(event.slot);
-  if (event.incarnation != node.incarnation) return;
+  if (event.run_id != node.run_id) return;
   if (event.kind == EventKind::kRestart) {
     if (!node.up && !node.corrupt) StartNode(node);
     return;
@@ -268,7 +268,7 @@ void Simulation::Launch(const Message& message, const MachinePtr& state, Node& f
   InFlight& f = in_flight_[slot];
   f.message = message;
   f.state = state;
-  f.from_incarnation = from.incarnation;
+  f.from_run_id = from.run_id;
   if (const Node* to = Find(message.to); to != nullptr) {
     f.to_log = to->log_id;
     f.accepted = Accepts(from, *to) && Accepts(*to, from);
@@ -300,7 +300,7 @@ void Simulation::Deliver(uint32_t slot) {
                     (!healing_ && Chance(profile_.loss_percent));
   const bool snapshot = f.message.type == raft::MessageType::kSnapshot;
   Node* from = Find(f.message.from);
-  const bool sender_knows = from != nullptr && from->up && from->incarnation == f.from_incarnation;
+  const bool sender_knows = from != nullptr && from->up && from->run_id == f.from_run_id;
   if (snapshot && sender_knows) {
     if (lost) ++report_.snapshots_failed;
     Schedule(random_.Below(5000), EventKind::kSnapshotReport, static_cast<uint32_t>(from->id - 1),

@@ -115,7 +115,7 @@ class Simulation {
     bool removed = false;
     bool log_maybe_truncated = false;  // its disk has lost entries that it had acknowledged
     bool vote_maybe_lost = false;
-    uint32_t incarnation = 0;
+    uint32_t run_id = 0;
     uint64_t log_id = 1;  // another one after its disk was emptied
     Time tick_us = 0;
     Time election_us = 0;  // its shortest election timeout
@@ -187,8 +187,8 @@ class Simulation {
     Time at = 0;
     uint64_t sequence = 0;
     EventKind kind = EventKind::kTick;
-    uint32_t slot = 0;         // node, message, connection or client
-    uint32_t incarnation = 0;  // of the node: events of an earlier one are void
+    uint32_t slot = 0;    // node, message, connection or client
+    uint32_t run_id = 0;  // of the node: events of an earlier one are void
     uint64_t arg = 0;
     bool operator<(const Event& other) const {
       return at != other.at ? at > other.at : sequence > other.sequence;
@@ -197,7 +197,7 @@ class Simulation {
   struct InFlight {
     Message message;
     MachinePtr state;  // with a snapshot
-    uint32_t from_incarnation = 0;
+    uint32_t from_run_id = 0;
     // The receiver's log when the connection began, and whether the two accepted each other's.
     uint64_t to_log = 0;
     bool accepted = true;

@@ -32,7 +32,7 @@ def raft_address(server):
     return f"127.0.0.1:{server.raft_port}"
 
 
-def start_blank(servers):
+def start_uninitialized(servers):
     """Starts those of the servers that do not run, waits until they answer, and returns their raft addresses."""
     for server in servers:
         if not server.alive():
@@ -153,7 +153,7 @@ class Shards:
     def add_shard(self, cluster=None):
         """Makes a shard without slots of the blank nodes of a cluster, or else of a new one. Returns the cluster."""
         cluster = cluster or self.new_cluster()
-        number = self.admin("SHARD", "ADD", *start_blank(cluster.servers))
+        number = self.admin("SHARD", "ADD", *start_uninitialized(cluster.servers))
         assert isinstance(number, int), number
         self.clusters.append(cluster)
         for server in cluster.servers:

@@ -183,7 +183,7 @@ class SleepGate {
   void Sleep(int timeout_ms, HasWork has_work) {
     waiting_.fetch_add(1, std::memory_order_seq_cst);
     if (!pending_.exchange(false, std::memory_order_seq_cst) && !has_work()) {
-      WaitForTicket(timeout_ms);
+      WaitForToken(timeout_ms);
     }
     waiting_.fetch_sub(1, std::memory_order_seq_cst);
   }
@@ -191,14 +191,14 @@ class SleepGate {
   int waiting() const { return waiting_.load(std::memory_order_relaxed); }
 
  private:
-  void WaitForTicket(int timeout_ms);
+  void WaitForToken(int timeout_ms);
 
   std::atomic<int> waiting_{0};       // Threads that sleep or are about to.
   std::atomic<bool> pending_{false};  // a wake-up while nobody was asleep
 
   Mutex mu_;
   CondVar ticket_granted_;
-  int asleep_ KIWI_GUARDED_BY(mu_) = 0;   // inside WaitForTicket
+  int asleep_ KIWI_GUARDED_BY(mu_) = 0;   // inside WaitForToken
   int tickets_ KIWI_GUARDED_BY(mu_) = 0;  // Wake-ups not consumed yet; at most asleep_.
 };
 
@@ -216,11 +216,11 @@ inline void SleepGate::Wake(int n) {
     ++tickets_;
     ticket_granted_.NotifyOne();
   }
-  // Set pending_ for a thread that is in Sleep but not waiting yet. WaitForTicket checks it under the mutex.
+  // Set pending_ for a thread that is in Sleep but not waiting yet. WaitForToken checks it under the mutex.
   if (n > 0) pending_.store(true, std::memory_order_seq_cst);
 }
 
-inline void SleepGate::WaitForTicket(int timeout_ms) {
+inline void SleepGate::WaitForToken(int timeout_ms) {
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(timeout_ms);
   MutexLock lock(mu_);
   if (pending_.exchange(false, std::memory_order_seq_cst)) return;

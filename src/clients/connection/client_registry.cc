@@ -177,11 +177,11 @@ std::shared_ptr<ClientRecord> ClientRegistry::Find(uint64_t id) const {
 }
 
 void ClientRegistry::CloseUser(const std::string& user,
-                               FunctionRef<bool(uint64_t, const ClientRecord&)> spared,
+                               FunctionRef<bool(uint64_t, const ClientRecord&)> exempt,
                                int64_t now_ms) {
   const commands::ClientFilter filter{.user = user};
   CloseIf([&](const ClientRecord& record) {
-    return !spared(record.id, record) && filter.Matches(record.Describe(now_ms));
+    return !exempt(record.id, record) && filter.Matches(record.Describe(now_ms));
   });
 }
 

@@ -167,7 +167,7 @@ class ClientRegistry {
   size_t Kill(const commands::ClientFilter& filter, uint64_t self_id, int64_t now_ms);
   // Closes the connections of a user, except those for which `spared` returns true.
   void CloseUser(const std::string& user,
-                 FunctionRef<bool(uint64_t id, const ClientRecord&)> spared, int64_t now_ms);
+                 FunctionRef<bool(uint64_t id, const ClientRecord&)> exempt, int64_t now_ms);
   // Closes the connections that `matches` accepts, and returns their number. `matches` runs under a
   // lock of the registry.
   size_t CloseIf(FunctionRef<bool(const ClientRecord&)> matches);

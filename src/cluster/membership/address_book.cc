@@ -111,10 +111,10 @@ void AddressBook::AddRecord(const raft::Member& member) {
 
 void AddressBook::AddIfNewer(const raft::PeerIdentity& peer) {
   MutexLock lock(mu_);
-  if (cleared_ || peer.membership <= membership_index_ || peer.knows != options_.self.incarnation)
+  if (cleared_ || peer.membership <= membership_index_ || peer.knows != options_.self.disk_id)
     return;
   const bool known = std::ranges::any_of(members_, [&peer](const raft::Member& member) {
-    return member.id == peer.id && member.incarnation == peer.incarnation;
+    return member.id == peer.id && member.disk_id == peer.disk_id;
   });
   if (known) return;
   std::erase_if(newer_, [&peer](const raft::PeerIdentity& p) { return p.id == peer.id; });
@@ -174,7 +174,7 @@ void AddressBook::DropStaleRecord(const raft::Member& before, const raft::Member
 }
 
 raft::PeerAddress AddressBook::AddressOf(const raft::Member& member) const {
-  raft::PeerAddress address{member.id, member.raft_host, member.raft_port, member.incarnation};
+  raft::PeerAddress address{member.id, member.raft_host, member.raft_port, member.disk_id};
   for (const raft::Member& record : reported_) {
     if (record.id != member.id) continue;
     address.host = record.raft_host;
@@ -197,10 +197,8 @@ void AddressBook::UpdateTransport() {
   for (const RemovedMember& node : removed_) all.push_back(AddressOf(node.member));
   for (const raft::PeerIdentity& peer : newer_) {
     std::erase_if(all, [&peer](const raft::PeerAddress& known) { return known.id == peer.id; });
-    all.push_back(AddressOf({.id = peer.id,
-                             .raft_host = peer.host,
-                             .raft_port = peer.port,
-                             .incarnation = peer.incarnation}));
+    all.push_back(AddressOf(
+        {.id = peer.id, .raft_host = peer.host, .raft_port = peer.port, .disk_id = peer.disk_id}));
   }
   transport_->SetPeers(all, last_id_, membership_index_);
 }

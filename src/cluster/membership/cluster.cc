@@ -58,7 +58,7 @@ namespace {
 
 // Fills in the options that follow from the node's log and from its own record.
 ClusterOptions CompleteOptions(ClusterOptions options, const raft::Node& node) {
-  options.self.incarnation = options.transport.incarnation = node.incarnation();
+  options.self.disk_id = options.transport.disk_id = node.disk_id();
   options.transport.announced_host = options.self.raft_host;
   options.transport.announced_port = options.self.raft_port;
   return options;

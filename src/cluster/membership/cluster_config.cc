@@ -41,7 +41,7 @@ void RecordFeatureLevel(raft::Node& node) {
 
 bool IsOnlyMember(request::Engine& engine) {
   const raft::NodeStatus status = engine.node().GetStatus();
-  return engine.identity().barred_by == 0 &&
+  return engine.identity().fenced_by == 0 &&
          status.membership.voters == std::vector<raft::NodeId>{status.id} &&
          status.membership.learners.empty() && !status.log_maybe_truncated && !status.stuck;
 }
@@ -116,8 +116,8 @@ std::vector<std::string> ClusterConfig::FirstUsersCommand() const {
 }
 
 Status ClusterConfig::PresumeNewestUsers() {
-  if (!engine_.spared_records().Freeze().empty()) {
-    users_.Presume(engine_.spared_records());
+  if (!engine_.surviving_records().Freeze().empty()) {
+    users_.Presume(engine_.surviving_records());
     return {};
   }
   keyspace::Records newest;

@@ -470,7 +470,7 @@ identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self) {
 Result<raft::NodeId> ReadOwnId(const std::string& dir, raft::NodeId configured) {
   const Result<datadir::Identity> stored = datadir::ReadIdentity(dir);
   // Opening the engine reports a damaged identity file later.
-  if (!stored.ok() || !stored->ticket) return configured;
+  if (!stored.ok() || !stored->token) return configured;
   if (configured == stored->node_id || configured == stored->configured_id) return stored->node_id;
   return Status(StatusCode::kConfig,
                 fmt::format("{} holds the data of node {}, and this is node {}: correct dir or "

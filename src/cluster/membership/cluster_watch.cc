@@ -67,7 +67,7 @@ void ClusterWatch::UpdateGate() {
                                      "this node is stuck at a record; see RAFT.STATUS"};
   own_.gate->Set(request::ClientGate::kPoison,
                  node.poison().holds() ? stuck : identity::Condition());
-  if (!own_.gate->barred()) return;
+  if (!own_.gate->fenced()) return;
   dispatcher_->Unpause();
   node.driver().RefuseClients();
 }

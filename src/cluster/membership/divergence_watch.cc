@@ -120,9 +120,10 @@ void DivergenceWatch::Enter(const Verdict& verdict, bool alone) {
   const bool disputed = verdict.outcome == Outcome::kDisputed;
   own_.engine->snapshots().SetDisputed(disputed);
   admission_->RefuseWrites(request::Admission::kDisputed, disputed);
-  const identity::Condition behind = {identity::State::kBehind,
-                                      "this node's data differ from those of its cluster"};
-  own_.gate->Set(request::ClientGate::kDivergence, diverged ? behind : identity::Condition());
+  const identity::Condition needs_recovery = {identity::State::kNeedsRecovery,
+                                              "this node's data differ from those of its cluster"};
+  own_.gate->Set(request::ClientGate::kDivergence,
+                 diverged ? needs_recovery : identity::Condition());
   repairing_ = diverged && (repairing_ || auto_repair_);
   outcome_ = verdict.outcome;
   next_report_ms_ = 0;

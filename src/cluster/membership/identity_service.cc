@@ -16,16 +16,16 @@ namespace kiwi::membership {
 namespace {
 
 using identity::AddressOf;
+using identity::JoinToken;
 using identity::NodeView;
 using identity::State;
-using identity::Ticket;
 
 constexpr int64_t kGreetingIntervalNs = 200 * kNsPerMs;
 // A blank node waits kListenNs for calls from an existing cluster before it bootstraps a new one. It remembers such a
 // caller for kCallerNs, which is longer than a restart takes.
 constexpr int64_t kListenNs = 500 * kNsPerMs;
 constexpr int64_t kCallerNs = 5000 * kNsPerMs;
-constexpr int64_t kFirstTicketNs = 3000 * kNsPerMs;
+constexpr int64_t kFirstTokenNs = 3000 * kNsPerMs;
 constexpr int64_t kJoinNs = 20'000 * kNsPerMs;
 constexpr int64_t kRestartNs = 2000 * kNsPerMs;
 constexpr int64_t kConditionLogNs = 5000 * kNsPerMs;
@@ -49,7 +49,7 @@ std::string_view AuditedName(const identity::Request& request) {
       std::holds_alternative<identity::ReadUsers>(request))
     return "read-users";
   if (std::holds_alternative<identity::Adopt>(request)) return "adopt";
-  if (std::holds_alternative<identity::Bar>(request)) return "bar";
+  if (std::holds_alternative<identity::Fence>(request)) return "bar";
   return std::holds_alternative<identity::Waive>(request) ? "waive" : "";
 }
 
@@ -101,16 +101,15 @@ void IdentityService::Start(std::function<void()> restart) {
   restart_ = std::move(restart);
   started_ns_ = local_.clock->MonotonicNs();
   const NodeView self = OwnView();
-  seeks_ticket_ =
-      self.blank() && (peers_.bootstrap || (peers_.may_add && !self.peers.listed.empty()));
-  if (self.barred_by != 0) local_.Retire();
-  if (self.blank() && !remote_) (void)Enter(self);
+  seeks_token_ =
+      self.uninitialized() && (peers_.bootstrap || (peers_.may_add && !self.peers.listed.empty()));
+  if (self.fenced_by != 0) local_.Retire();
+  if (self.uninitialized() && !remote_) (void)Enter(self);
   UpdateGate(self);
 }
 
 bool IdentityService::ExpectsRestart() const {
-  return restarting_ ||
-         (seeks_ticket_ && local_.clock->MonotonicNs() - started_ns_ < kFirstTicketNs);
+  return restarting_ || (seeks_token_ && local_.clock->MonotonicNs() - started_ns_ < kFirstTokenNs);
 }
 
 // --- This node's view ---
@@ -148,13 +147,14 @@ NodeView IdentityService::View() const {
 
 void IdentityService::UpdateGate(const NodeView& self) {
   MutexLock lock(mu_);
-  identity::Condition now = self.blank() ? blank_ : identity::ConditionOf(self);
-  if (AsksAgain(local_, self) && self.barred_by == 0)
-    now = {State::kBarred, "the cluster has removed this node, which asks again: " + blank_.reason,
-           blank_.advice};
+  identity::Condition now = self.uninitialized() ? uninitialized_ : identity::ConditionOf(self);
+  if (AsksAgain(local_, self) && self.fenced_by == 0)
+    now = {State::kFenced,
+           "the cluster has removed this node, which asks again: " + uninitialized_.reason,
+           uninitialized_.advice};
   if (const std::string others = self.removed ? ClientAddresses(self) : ""; !others.empty())
     now.reason += " (its members serve clients at " + others + ")";
-  if (restarting_ && now.state != State::kBarred)
+  if (restarting_ && now.state != State::kFenced)
     now = {State::kWaiting, "this node restarts as a member"};
   local_.gate->Set(request::ClientGate::kIdentity, now);
   const int64_t now_ns = local_.clock->MonotonicNs();
@@ -173,7 +173,7 @@ void IdentityService::Maintain() {
   const NodeView self = OwnView();
   UpdateGate(self);
   if (!remote_ || restarting_) return;
-  if (!self.blank() && !AsksAgain(local_, self)) return Greet(self);
+  if (!self.uninitialized() && !AsksAgain(local_, self)) return Greet(self);
   // Do not contact other nodes while a recovery uploads a file to this one: a hung peer would block the admin thread,
   // which also stores each piece of the file.
   if (local_.clock->MonotonicNs() < staging_until_ns_ || entering_.exchange(true)) return;
@@ -206,9 +206,9 @@ void IdentityService::Meet(const NodeView& other) {
   const NodeView self = OwnView();
   if (identity::OfferedRecord(self, other) != nullptr) {
     local_.cluster->admin().Post([this, at = AddressOf(other.self)] { (void)TakeRecordOf(at); });
-  } else if (const auto newest = identity::NewestKnown(other); identity::IsBarredBy(self, newest)) {
+  } else if (const auto newest = identity::NewestKnown(other); identity::IsFencedBy(self, newest)) {
     local_.Retire();
-    local_.cluster->admin().Post([this, newest] { (void)Bar(newest); });
+    local_.cluster->admin().Post([this, newest] { (void)Fence(newest); });
   } else if (identity::IsCaller(self, other)) {
     MutexLock lock(mu_);
     caller_ = AddressOf(other.self);
@@ -237,27 +237,28 @@ std::vector<Result<std::string>> IdentityService::CallEach(std::span<const Addre
 }
 
 Result<std::string> IdentityService::Serve(const identity::Request& request) {
-  if (const std::string_view name = AuditedName(request); !name.empty() && !OwnView().blank()) {
+  if (const std::string_view name = AuditedName(request);
+      !name.empty() && !OwnView().uninitialized()) {
     audit_->AddRecovery(name);
     KIWI_LOG(kInfo, "serving a request of a recovery request={}", name);
   }
   if (const auto* const adopt = std::get_if<identity::Adopt>(&request))
-    return AsReply(Take(adopt->ticket));
+    return AsReply(Take(adopt->token));
   if (restarting_) return Restarting();
   if (const auto* const hello = std::get_if<identity::Hello>(&request)) {
     if (hello->from && remote_) Meet(*hello->from);
     // Start accepting clients before replying: a caller that sees data in this view reports that the node serves.
     NodeView view = View();
     if (!local_.gate->open()) UpdateGate(view);
-    if (hello->whole_record && view.record) view.record = local_.engine->identity().ticket;
+    if (hello->whole_record && view.record) view.record = local_.engine->identity().token;
     if (restarting_) return Restarting();  // view.record may already be that of the next start.
     return Encode(view);
   }
   if (const auto* const ask = std::get_if<identity::Ask>(&request)) return Admit(ask->from);
-  if (const auto* const bar = std::get_if<identity::Bar>(&request)) {
-    return AsReply(bar->IsStaleFor(OwnView())
+  if (const auto* const fence = std::get_if<identity::Fence>(&request)) {
+    return AsReply(fence->IsStaleFor(OwnView())
                        ? Invalid("another recovery has ended the generation of this plan")
-                       : Bar(bar->successor));
+                       : Fence(fence->successor));
   }
   if (const auto* const check = std::get_if<identity::CheckRestart>(&request))
     return CheckRestart(check->needs_keys);
@@ -281,62 +282,66 @@ Status IdentityService::Enter(const NodeView& self) {
   Status status(StatusCode::kBusy, step.condition.reason);
   if (offer != contacts.end()) {
     status = TakeRecordOf(offer->address);
-    step.condition = {State::kBlank, std::string(status.message())};
+    step.condition = {State::kUninitialized, std::string(status.message())};
   } else if (step.action == identity::Step::Action::kAsk) {
-    status = AskForTicket(self, step.leader);
+    status = AskForToken(self, step.leader);
     step.condition.reason += " (" + std::string(status.message()) + ")";
     if (status.code() == StatusCode::kInvalidArgument)
       step.condition.advice = identity::Advice::kAdd;
-  } else if (step.action == identity::Step::Action::kFound &&
+  } else if (step.action == identity::Step::Action::kBootstrap &&
              local_.clock->MonotonicNs() - started_ns_ >= kListenNs) {
-    status = Found(OwnView(), contacts, /*automatic=*/true);
-    step.condition = {State::kBlank, std::string(status.message()), identity::Advice::kCreate};
+    status = Bootstrap(OwnView(), contacts, /*automatic=*/true);
+    step.condition = {State::kUninitialized, std::string(status.message()),
+                      identity::Advice::kCreate};
   }
   MutexLock lock(mu_);
-  if (!status.ok()) blank_ = std::move(step.condition);
+  if (!status.ok()) uninitialized_ = std::move(step.condition);
   return status;
 }
 
-Status IdentityService::TakeRecordOf(const Address& founder) {
+Status IdentityService::TakeRecordOf(const Address& initial_member) {
   if (restarting_) return Restarting();
-  const auto other = identity::Survey(*this, {&founder, 1}, {.whole_record = true}).front().view;
-  const Ticket* const record = other ? identity::OfferedRecord(OwnView(), *other) : nullptr;
+  const auto other =
+      identity::Survey(*this, {&initial_member, 1}, {.whole_record = true}).front().view;
+  const JoinToken* const record = other ? identity::OfferedRecord(OwnView(), *other) : nullptr;
   if (record != nullptr) return Take(*record);
-  return {StatusCode::kBusy, founder.ToString() + " no longer offers its founding record"};
+  return {StatusCode::kBusy, initial_member.ToString() + " no longer offers its founding record"};
 }
 
 // Asks the leader to admit this node. That changes the membership, so first check that this node could restart.
-Status IdentityService::AskForTicket(NodeView self, const Address& leader) {
+Status IdentityService::AskForToken(NodeView self, const Address& leader) {
   MutexLock lock(ask_mu_);
   if (restarting_) return Restarting();
   KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
   self.peers.cluster_enabled = start.peers.cluster_enabled;
   self.peers.bootstrap = start.peers.bootstrap;
   KIWI_ASSIGN_OR_RETURN(const std::string reply, Call(leader, identity::Ask{std::move(self)}));
-  const std::optional<Ticket> ticket = Decode<Ticket>(reply);
-  return ticket ? Take(*ticket) : Invalid("a ticket is malformed");
+  const std::optional<JoinToken> token = Decode<JoinToken>(reply);
+  return token ? Take(*token) : Invalid("a ticket is malformed");
 }
 
-Status IdentityService::Found(const NodeView& self, std::span<const identity::Surveyed> others,
-                              bool automatic) {
-  std::vector<identity::Surveyed> founders = {{.address = AddressOf(self.self), .view = self}};
+Status IdentityService::Bootstrap(const NodeView& self, std::span<const identity::Surveyed> others,
+                                  bool automatic) {
+  std::vector<identity::Surveyed> initial_members = {
+      {.address = AddressOf(self.self), .view = self}};
   for (const identity::Surveyed& other : others) {
-    if (!other.view || other.view->self != self.self) founders.push_back(other);
+    if (!other.view || other.view->self != self.self) initial_members.push_back(other);
   }
-  KIWI_ASSIGN_OR_RETURN(const Ticket record, identity::PlanFounding(founders, 0, 1, kEntropy));
+  KIWI_ASSIGN_OR_RETURN(const JoinToken record,
+                        identity::PlanBootstrap(initial_members, 0, 1, kEntropy));
   // Only an operator may found a clone: clients of the original cluster may still be redirected to these addresses.
   if (automatic && !record.staged.empty() && peers_.cluster_enabled)
     return Invalid("with cluster-enabled yes, a clone is not founded automatically");
   KIWI_LOG(kInfo, "founding a cluster cluster={} members={}", record.membership.cluster_id,
-           record.seats.size());
-  return identity::Deliver(*this, founders, record);
+           record.reservations.size());
+  return identity::Deliver(*this, initial_members, record);
 }
 
 Status IdentityService::Create(std::vector<Address> others) {
   if (restarting_) return Restarting();
   const NodeView self = OwnView();
   if (others.empty()) others = self.peers.listed;
-  return Found(self, identity::Survey(*this, others), /*automatic=*/false);
+  return Bootstrap(self, identity::Survey(*this, others), /*automatic=*/false);
 }
 
 Status IdentityService::Join(const std::vector<Address>& contacts) {
@@ -344,7 +349,8 @@ Status IdentityService::Join(const std::vector<Address>& contacts) {
   const int64_t deadline_ns = local_.clock->MonotonicNs() + kJoinNs;
   while (!restarting_) {
     NodeView self = OwnView();
-    if (!self.blank()) return Invalid("this node has data; only a blank node can join a cluster");
+    if (!self.uninitialized())
+      return Invalid("this node has data; only a blank node can join a cluster");
     self.peers.listed = contacts;
     self.peers.may_add = true;
     self.peers.bootstrap = false;
@@ -373,25 +379,25 @@ Result<std::string> IdentityService::CheckRestart(bool needs_keys) const {
   return Encode(start.peers);
 }
 
-Status IdentityService::Take(const Ticket& ticket) {
+Status IdentityService::Take(const JoinToken& token) {
   MutexLock lock(disk_mu_);
   NodeView self = OwnView();
   const datadir::Identity stored = local_.engine->identity();
-  if (restarting_) return stored.ticket == ticket ? Status() : Restarting();
-  if (identity::HasTaken(self, ticket)) return {};
+  if (restarting_) return stored.token == token ? Status() : Restarting();
+  if (identity::HasTaken(self, token)) return {};
   // The ticket makes this node a member only at its next start, so check it against that start's configuration.
   KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
   self.peers = start.peers;
-  KIWI_RETURN_IF_ERROR(identity::CheckTicket(self, ticket));
+  KIWI_RETURN_IF_ERROR(identity::CheckToken(self, token));
   // Reload the encryption keys: rotations do not reach a blank node, so the key that it read at start may be retired.
-  if (self.blank()) local_.engine->keys().Replace(*start.keys);
-  const datadir::Identity next = datadir::IdentityFor(self, local_.engine->configured_id(), ticket);
+  if (self.uninitialized()) local_.engine->keys().Replace(*start.keys);
+  const datadir::Identity next = datadir::IdentityFor(self, local_.engine->configured_id(), token);
   if (next.keeps_log() && !local_.engine->log_on_disk())
     KIWI_RETURN_IF_ERROR(local_.engine->StageOwn());
   KIWI_LOG(kInfo,
            "taking a ticket, restarting as a member node={} cluster={} shard={} generation={}",
-           next.node_id, ticket.membership.cluster_id, ticket.membership.shard,
-           identity::GenerationNumber(ticket.membership.generation));
+           next.node_id, token.membership.cluster_id, token.membership.shard,
+           identity::GenerationNumber(token.membership.generation));
   // SetIdentity may have stored the ticket even if it fails, so restart in either case.
   restarting_ = true;
   local_.Retire();
@@ -405,14 +411,14 @@ Status IdentityService::Take(const Ticket& ticket) {
   return status;
 }
 
-Status IdentityService::Bar(const raft::Membership& successor) {
+Status IdentityService::Fence(const raft::Membership& successor) {
   MutexLock lock(disk_mu_);
   if (restarting_) return Restarting();
-  datadir::Identity barred = local_.engine->identity();
-  if (identity::IsBarredBy(OwnView(), successor)) barred.barred_by = successor.generation;
-  if (barred.barred_by == 0) return {};
+  datadir::Identity fenced = local_.engine->identity();
+  if (identity::IsFencedBy(OwnView(), successor)) fenced.fenced_by = successor.generation;
+  if (fenced.fenced_by == 0) return {};
   local_.Retire();
-  Status status = local_.engine->SetIdentity(barred);
+  Status status = local_.engine->SetIdentity(fenced);
   UpdateGate(OwnView());
   return status;
 }
@@ -445,20 +451,20 @@ Result<std::string> IdentityService::Admit(const NodeView& node) {
   membership.Put(self_);  // A leader that started alone may have no address in its record yet.
   const raft::Member* const known = FindAsker(membership, node);
   const bool running = known != nullptr && IsConnected(cluster->transport(), known->id);
-  KIWI_ASSIGN_OR_RETURN(Ticket ticket,
+  KIWI_ASSIGN_OR_RETURN(JoinToken token,
                         identity::Admit(membership, self_.id, node, known, running, kEntropy));
   if (known != nullptr && !IsNumericAddress(known->raft_host)) {
-    raft::Member named = *ticket.membership.Find(known->id);
+    raft::Member named = *token.membership.Find(known->id);
     named.raft_host = known->raft_host;
-    ticket.membership.Put(named);
+    token.membership.Put(named);
   }
-  KIWI_RETURN_IF_ERROR(Commit(ticket));
-  return Encode(ticket);
+  KIWI_RETURN_IF_ERROR(Commit(token));
+  return Encode(token);
 }
 
 // Adds the node that `ticket` admits to the cluster as a learner, and puts the committed membership into `ticket`.
-Status IdentityService::Commit(Ticket& ticket) {
-  const raft::Member member = *ticket.membership.Find(ticket.seats.front().node);
+Status IdentityService::Commit(JoinToken& token) {
+  const raft::Member member = *token.membership.Find(token.reservations.front().node);
   KIWI_RETURN_IF_ERROR(local_.cluster->manager().PutLearner(member));
   const std::string address = AddressOf(member).ToString();
   audit_->AddAdmission(member.id, address);
@@ -468,9 +474,9 @@ Status IdentityService::Commit(Ticket& ticket) {
              "without raft.secret, any process that reaches the raft port can join the "
              "cluster and copy its data");
   }
-  ticket.membership = local_.node().membership();
-  const raft::Member* const now = ticket.membership.Find(member.id);
-  if (now != nullptr && now->incarnation == member.incarnation) return {};
+  token.membership = local_.node().membership();
+  const raft::Member* const now = token.membership.Find(member.id);
+  if (now != nullptr && now->disk_id == member.disk_id) return {};
   return {StatusCode::kBusy, "the membership has changed again"};
 }
 
@@ -493,18 +499,17 @@ Status IdentityService::Replace(raft::NodeId id, Address address) {
     return cluster->manager().PutLearner({.id = id,
                                           .raft_host = address.host,
                                           .raft_port = address.port,
-                                          .incarnation = identity::NewId(kEntropy)});
+                                          .disk_id = identity::NewId(kEntropy)});
   }
   KIWI_ASSIGN_OR_RETURN(node->peers, identity::SurveyRestart(*this, address, /*needs_keys=*/false));
-  KIWI_ASSIGN_OR_RETURN(Ticket ticket,
+  KIWI_ASSIGN_OR_RETURN(JoinToken token,
                         identity::Appoint(membership, self_.id, *node, id, kEntropy));
-  KIWI_RETURN_IF_ERROR(Commit(ticket));
-  const Status taken = Call(address, identity::Adopt{ticket}).status();
+  KIWI_RETURN_IF_ERROR(Commit(token));
+  const Status taken = Call(address, identity::Adopt{token}).status();
   // A failed Adopt is fine if the node has meanwhile asked to join by itself, which gave it another incarnation.
   const raft::Membership now = local_.node().membership();
-  const raft::Member* const seated = now.Find(id);
-  const bool asked =
-      seated != nullptr && seated->incarnation != ticket.membership.Find(id)->incarnation;
+  const raft::Member* const reserved = now.Find(id);
+  const bool asked = reserved != nullptr && reserved->disk_id != token.membership.Find(id)->disk_id;
   return taken.ok() || asked ? Status() : Status(StatusCode::kBusy, std::string(taken.message()));
 }
 

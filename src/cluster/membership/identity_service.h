@@ -82,16 +82,16 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   void Greet(const identity::NodeView& self);
   void Meet(const identity::NodeView& other) KIWI_EXCLUDES(mu_);
   Status Enter(const identity::NodeView& self) KIWI_EXCLUDES(mu_);
-  Status TakeRecordOf(const Address& founder);
-  Status AskForTicket(identity::NodeView self, const Address& leader) KIWI_EXCLUDES(ask_mu_);
-  Status Found(const identity::NodeView& self, std::span<const identity::Surveyed> others,
-               bool automatic);
+  Status TakeRecordOf(const Address& initial_member);
+  Status AskForToken(identity::NodeView self, const Address& leader) KIWI_EXCLUDES(ask_mu_);
+  Status Bootstrap(const identity::NodeView& self, std::span<const identity::Surveyed> others,
+                   bool automatic);
   Result<NextStart> ReadNextStart() const;
   Result<std::string> CheckRestart(bool needs_keys) const;
-  Status Take(const identity::Ticket& ticket) KIWI_EXCLUDES(disk_mu_, mu_);
-  Status Bar(const raft::Membership& successor) KIWI_EXCLUDES(disk_mu_);
+  Status Take(const identity::JoinToken& token) KIWI_EXCLUDES(disk_mu_, mu_);
+  Status Fence(const raft::Membership& successor) KIWI_EXCLUDES(disk_mu_);
   Result<std::string> Admit(const identity::NodeView& node);
-  Status Commit(identity::Ticket& ticket);
+  Status Commit(identity::JoinToken& token);
   Result<std::string> Stage(const identity::Request& request) KIWI_EXCLUDES(disk_mu_);
 
   const LocalNode local_;
@@ -107,11 +107,11 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   std::function<std::string()> read_shared_;
   std::function<void()> restart_;
   int64_t started_ns_ = 0;
-  bool seeks_ticket_ = false;  // The node started blank, and needs no operator to become a member.
+  bool seeks_token_ = false;  // The node started blank, and needs no operator to become a member.
   int64_t next_greeting_ns_ = 0;
   std::atomic<bool> entering_{false};
   std::atomic<int64_t> staging_until_ns_{0};
-  // The disk has an identity::Ticket, which makes the node a member at its restart.
+  // The disk has an identity::JoinToken, which makes the node a member at its restart.
   std::atomic<bool> restarting_{false};
 
   // Held from a request for a ticket until the ticket is taken, because a second admission would void the first.
@@ -122,8 +122,8 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   int64_t caller_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
   uint32_t called_as_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t called_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
-  identity::Condition blank_ KIWI_GUARDED_BY(mu_) = {identity::State::kBlank,
-                                                     "this node has no data"};
+  identity::Condition uninitialized_ KIWI_GUARDED_BY(mu_) = {identity::State::kUninitialized,
+                                                             "this node has no data"};
   identity::Condition logged_ KIWI_GUARDED_BY(mu_);
   int64_t logged_ns_ KIWI_GUARDED_BY(mu_) = 0;
 };

@@ -9,9 +9,9 @@
 namespace kiwi::membership {
 namespace {
 
-std::string ParticipationOf(const raft::NodeStatus& status, bool barred) {
+std::string ParticipationOf(const raft::NodeStatus& status, bool fenced) {
   const raft::Membership& conf = status.membership;
-  if (barred) return "removed";
+  if (fenced) return "removed";
   if (status.diverged) return "log_diverged";
   if (status.log_maybe_truncated) return "log_maybe_truncated";
   if (raft::IsVoter(conf, status.id)) return "voter";
@@ -45,7 +45,7 @@ ClusterReport MembershipAdmin::Report(bool tls) {
   report.raft = {identity_->self().raft_host, identity_->self().raft_port};
   report.node_id = status.id;
   report.leader_id = status.leader;
-  report.part = ParticipationOf(status, local_.gate->barred());
+  report.part = ParticipationOf(status, local_.gate->fenced());
   report.write_fault = health_->FindLocalFault();
   DescribeMembers(status, tls, &report);
   if (cluster == nullptr) return report;

@@ -42,7 +42,7 @@ class MembershipManager {
 
   // Adds a learner that is not bound to a disk yet. A blank node at its address then asks to take this place.
   Status AddNode(const raft::Member& member);
-  // Adds a learner, or demotes a member to one, and binds it to the disk that member.incarnation identifies. The
+  // Adds a learner, or demotes a member to one, and binds it to the disk that member.disk_id identifies. The
   // acknowledgements and votes of its old disk no longer count. Maintain promotes it later.
   Status PutLearner(raft::Member member);
   // Prepares to remove or replace member `id`: checks that a majority of the other voters is reachable. If `id` is this

@@ -163,7 +163,7 @@ void PeerRouter::OnServiceDown(raft::NodeId peer, raft::ServiceEnd end) {
 void PeerRouter::OnToldRemoved(raft::NodeId by) { parts_.removal->OnRefused(by); }
 
 void PeerRouter::OnPeerIdentity(const raft::PeerIdentity& peer) {
-  if (peer.knows == options_.self.incarnation) parts_.removal->OnAccepted(peer.id);
+  if (peer.knows == options_.self.disk_id) parts_.removal->OnAccepted(peer.id);
   parts_.addresses->AddIfNewer(peer);
 }
 

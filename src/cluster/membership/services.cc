@@ -13,8 +13,8 @@ void AddMemberStats(const raft::Membership& membership, identity::State own_stat
   rows.Gauges({"kiwi_node_state",
                "1 for the node's state: serving, or else blank, waiting, behind or barred."},
               [&](metrics::Samples& samples) {
-                for (const State state : {State::kServing, State::kWaiting, State::kBlank,
-                                          State::kBehind, State::kBarred}) {
+                for (const State state : {State::kServing, State::kWaiting, State::kUninitialized,
+                                          State::kNeedsRecovery, State::kFenced}) {
                   samples.Add({{"state", identity::NameOf(state)}}, state == own_state);
                 }
               });

@@ -69,7 +69,7 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
     : node_(node),
       identity_(server->membership->identity),
       store_(&node.engine->keyspace().records(), &node.node()),
-      self_(&store_, &node.node(), [this] { return node_.gate->barred(); }),
+      self_(&store_, &node.node(), [this] { return node_.gate->fenced(); }),
       bus_(&node.cluster->transport().calls(), &self_),
       router_(&self_, &bus_, node.clock),
       waiter_(&node.node(), node.clock, &store_, &router_),
@@ -92,7 +92,7 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
                           .policy = [server] { return server->config->Read(ShardRows).policy; }}),
       check_in_(
           local(),
-          {.bar = [this](const identity::Bar& bar) { (void)identity_.Serve(bar); },
+          {.fence = [this](const identity::Fence& fence) { (void)identity_.Serve(fence); },
            .on_condition =
                [this](const identity::Condition& condition) {
                  serving_ = condition.state == identity::State::kServing;
@@ -102,16 +102,16 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
            .on_sharded = [this] { (void)StartServices(); }}) {
   directory_.reporter().SetVitals([this] { return agent_.vitals(); });
   // If this node has lost its log, report the slots and users that are left on its disk: a recovery needs them.
-  const keyspace::Records& spared = node.engine->spared_records();
-  identity_.SetShardView([this, state = commands::LoadShardState(spared),
-                          version = commands::SharedVersion(spared)](bool intact) {
+  const keyspace::Records& surviving = node.engine->surviving_records();
+  identity_.SetShardView([this, state = commands::LoadShardState(surviving),
+                          version = commands::SharedVersion(surviving)](bool intact) {
     ShardView own = check_in_.View();
     if (!intact) std::tie(own.state, own.users_version) = std::tie(state, version);
     return Encode(own);
   });
   identity_.SetWaiveHandler([this] { return check_in_.Waive(); });
   identity_.SetSharedReader([this] { return Encode(local().ReadShared()); });
-  bus_.WatchWhileBlank([this](ShardId id) { identity_.NoteCalledAs(id); });
+  bus_.WatchWhileUninitialized([this](ShardId id) { identity_.NoteCalledAs(id); });
   server->sharding = this;
   server->shared = &change_forwarder_;
   server->path->redirect.SetOwnerLookup(

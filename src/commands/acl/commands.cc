@@ -80,7 +80,7 @@ void GetUser(Context& ctx) {
 // deleted. Returns true if the write has succeeded.
 bool ChangeUsers(Context& ctx, const std::vector<std::string>& write) {
   acl::AclUsers& users = *ctx.server->users;
-  const acl::AclUsers::Spared spared(&users, ctx.session->id());
+  const acl::AclUsers::Exemption exemption(&users, ctx.session->id());
   const std::vector<std::string_view> args(write.begin(), write.end());
   const std::string reply = ctx.server->keyspace->Write(0, args);
   if (reply.empty()) {

@@ -176,19 +176,20 @@ void AclUsers::NoteCaughtUp() {
 
 // --- connections that delete their own user ---
 
-AclUsers::Spared::Spared(AclUsers* users, uint64_t client_id) : users_(*users), id_(client_id) {
+AclUsers::Exemption::Exemption(AclUsers* users, uint64_t client_id)
+    : users_(*users), id_(client_id) {
   MutexLock lock(users_.mu_);
-  users_.spared_.insert(id_);
+  users_.exempt_.insert(id_);
 }
 
-AclUsers::Spared::~Spared() {
+AclUsers::Exemption::~Exemption() {
   MutexLock lock(users_.mu_);
-  users_.spared_.erase(users_.spared_.find(id_));
+  users_.exempt_.erase(users_.exempt_.find(id_));
 }
 
-bool AclUsers::IsSpared(uint64_t client_id) const {
+bool AclUsers::IsExempt(uint64_t client_id) const {
   MutexLock lock(mu_);
-  return spared_.contains(client_id);
+  return exempt_.contains(client_id);
 }
 
 // --- changes ---

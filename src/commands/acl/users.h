@@ -111,16 +111,16 @@ class AclUsers final : public keyspace::RecordListener {
 
   // While this object lives, the client's connection is not closed when its user is deleted. So a client that deletes
   // its own user still gets the reply.
-  class Spared {
+  class Exemption {
    public:
-    Spared(AclUsers* users, uint64_t client_id);
-    ~Spared();
+    Exemption(AclUsers* users, uint64_t client_id);
+    ~Exemption();
 
    private:
     AclUsers& users_;
     const uint64_t id_;
   };
-  bool IsSpared(uint64_t client_id) const KIWI_EXCLUDES(mu_);
+  bool IsExempt(uint64_t client_id) const KIWI_EXCLUDES(mu_);
 
   // --- keyspace::RecordListener; the default user's record is never removed ---
   void OnRecordChanged(std::string_view name, const std::string* text) override;
@@ -146,7 +146,7 @@ class AclUsers final : public keyspace::RecordListener {
   std::optional<AclUserRules> held_default_ KIWI_GUARDED_BY(mu_);
   std::string deletions_ KIWI_GUARDED_BY(mu_);  // The text of kDeletedUsersRecord.
   uint64_t next_life_ KIWI_GUARDED_BY(mu_) = 1;
-  std::multiset<uint64_t> spared_ KIWI_GUARDED_BY(mu_);
+  std::multiset<uint64_t> exempt_ KIWI_GUARDED_BY(mu_);
 };
 
 // --- changes through the log ---

@@ -248,8 +248,7 @@ Status CheckDirectory(const OfflineSource& source, Faults* faults) {
         {{"node_id", node->label().node_id}, {"backend", node->label().log_engine}});
   Print(fmt::format("encryption keys={}\n", storage::KeyNames(node->label().keys)),
         {{"encryption_keys", storage::KeyNames(node->label().keys)}});
-  const request::StoredMark last_run =
-      request::ReadApplyMark(source.path, node->label().incarnation);
+  const request::StoredMark last_run = request::ReadApplyMark(source.path, node->label().disk_id);
   if (last_run.mark.failures != 0)
     Print(fmt::format("the last run ended while it applied a command {}\n", last_run.Describe()),
           {{"ended_while_applying", last_run.Describe()}});

@@ -154,9 +154,9 @@ Result<const raft::LogReader*> StoppedNode::OpenLog() {
   log_ = *std::move(log);
 
   KIWI_ASSIGN_OR_RETURN(const raft::InitialState state, log_->GetInitialState());
-  KIWI_RETURN_IF_ERROR(datadir::CheckIncarnation(place_, label_, state.incarnation));
+  KIWI_RETURN_IF_ERROR(datadir::CheckDiskId(place_, label_, state.disk_id));
   KIWI_ASSIGN_OR_RETURN(const datadir::LogSummary summary,
-                        datadir::ReadLogSummary(place_.dir, label_.incarnation));
+                        datadir::ReadLogSummary(place_.dir, label_.disk_id));
   KIWI_RETURN_IF_ERROR(datadir::CheckLogEnd(summary, place_.log_path, log_->LastIndex()));
   checkpoint_path_ =
       CheckpointIn(place_.dir, state.state_dir.empty() ? datadir::kFirstStateDir : state.state_dir);

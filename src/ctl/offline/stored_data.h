@@ -68,7 +68,7 @@ class StoppedNode {
 
   const datadir::DataLabel& label() const { return label_; }
   // Returns the storage::FileOwner that is needed to open the node's encrypted checkpoints.
-  uint64_t owner() const { return label_.incarnation; }
+  uint64_t owner() const { return label_.disk_id; }
   // Prints a warning if the node may lack writes that it has acknowledged, although its files are intact.
   Status WarnOfLostWrites() const;
   // Copies the log and opens the copy, which reads and checks all of it. Call this at most once. The log

@@ -18,23 +18,23 @@ namespace kiwi::ctl {
 
 namespace {
 
+using identity::JoinToken;
 using identity::Surveyed;
-using identity::Ticket;
 
 constexpr std::string_view kRecordHeading = "kiwi founding record ";
 
-Status WriteRecord(const std::string& path, const Ticket& record) {
+Status WriteRecord(const std::string& path, const JoinToken& record) {
   std::string text(kRecordHeading);
   for (const char byte : Encode(record)) text += fmt::format("{:02x}", static_cast<uint8_t>(byte));
   return storage::CreateFile(path, text + "\n");
 }
 
-Result<Ticket> ReadRecord(const std::string& path) {
+Result<JoinToken> ReadRecord(const std::string& path) {
   KIWI_ASSIGN_OR_RETURN(const std::string text, config::ReadConfigFile(path));
   std::string bytes;
   for (size_t at = kRecordHeading.size(); at + 1 < text.size(); at += 2)
     bytes += static_cast<char>(std::strtol(text.substr(at, 2).c_str(), nullptr, 16));
-  std::optional<Ticket> record = Decode<Ticket>(bytes);
+  std::optional<JoinToken> record = Decode<JoinToken>(bytes);
   if (record && text.starts_with(kRecordHeading)) return *std::move(record);
   return Status(StatusCode::kCorruption, path + " is no founding record");
 }
@@ -62,7 +62,7 @@ Status CheckFormed(const std::vector<Surveyed>& nodes, const Surveyed& member, b
                           member.address.ToString())};
     }
     const Address own = node.view ? identity::AddressOf(node.view->self) : node.address;
-    if (identity::FindMember(group, own) == nullptr && node.view && node.view->blank()) {
+    if (identity::FindMember(group, own) == nullptr && node.view && node.view->uninitialized()) {
       status = {StatusCode::kBusy, fmt::format("{} has a cluster, to which kiwi-ctl add can add {}",
                                                member.address.ToString(), at)};
     } else if ((all || &node == &member) && !(node.view && IsInService(*node.view))) {
@@ -75,13 +75,13 @@ Status CheckFormed(const std::vector<Surveyed>& nodes, const Surveyed& member, b
 
 // Returns a founding record that no node accepts. It is saved in the --record file if the cluster exists already, so
 // that a later `kiwi-ctl create` cannot found a second cluster.
-Ticket SpentRecord(const identity::NodeView& member) {
+JoinToken SpentRecord(const identity::NodeView& member) {
   return {.membership = {.voters = {member.self.id},
                          .cluster_id = member.membership.cluster_id,
                          .generation = member.membership.generation,
                          .last_id = member.self.id,
                          .members = {member.self}},
-          .seats = {{.node = member.self.id, .address = identity::AddressOf(member.self)}}};
+          .reservations = {{.node = member.self.id, .address = identity::AddressOf(member.self)}}};
 }
 
 // Returns the member in a reply to RAFT.STATUS whose `field` equals `value`, or null.
@@ -148,7 +148,7 @@ Status AwaitReplacement(ClusterClient* cluster, const std::string& id, int64_t v
 Status CreateCluster(const RaftAccessOptions& options, const std::string& record_file,
                      bool record_only) {
   KIWI_ASSIGN_OR_RETURN(const RaftAccess access, OpenRaftAccess(options));
-  std::optional<Ticket> record;
+  std::optional<JoinToken> record;
   if (!record_file.empty() && storage::Exists(record_file)) {
     KIWI_ASSIGN_OR_RETURN(record, ReadRecord(record_file));
   }
@@ -158,7 +158,7 @@ Status CreateCluster(const RaftAccessOptions& options, const std::string& record
     const Surveyed* const member = FindClusterMember(nodes);
     if (!record) {
       KIWI_ASSIGN_OR_RETURN(record, member != nullptr ? SpentRecord(*member->view)
-                                                      : identity::PlanFounding(nodes, 0, 1, [] {
+                                                      : identity::PlanBootstrap(nodes, 0, 1, [] {
                                                           return EntropySeed();
                                                         }));
       if (!record_file.empty()) KIWI_RETURN_IF_ERROR(WriteRecord(record_file, *record));

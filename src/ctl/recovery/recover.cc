@@ -291,7 +291,7 @@ Status Sources::Stage(identity::Nodes& nodes, const SlotSources& slots, const Su
   KIWI_ASSIGN_OR_RETURN(Image image, Assemble(group, slots, fetched));
   const std::string built = scratch_->path() + "/built";
   KIWI_RETURN_IF_ERROR(image.Save(built, options_->keys));
-  const Address& donor = plan->founders.front().address;
+  const Address& donor = plan->initial_members.front().address;
   const Result<std::string> name = Upload(nodes, donor, built);
   if (name.ok()) plan->record.staged = *name;
   return name.status().WithContext(donor.ToString() + " does not take the data");
@@ -312,8 +312,8 @@ constexpr auto kDrawEntropy = [] { return EntropySeed(); };
 Status RefuseRecovery(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
 
 bool Serves(const Group& group) {
-  return identity::CanGoOn(group.nodes, group.known) &&
-         group.CheckedIn().state != identity::State::kBehind;
+  return identity::CanContinue(group.nodes, group.known) &&
+         group.CheckedIn().state != identity::State::kNeedsRecovery;
 }
 
 std::string NameNode(const raft::Member& member) {
@@ -332,7 +332,7 @@ void AdviseOnMembers(const Group& group, const ClusterClientOptions& options) {
     if (leader == group.nodes.end()) break;
     const raft::Member* const member = identity::FindMember(leader->view->membership, node.address);
     if (member == nullptr || !node.view) continue;
-    if (!node.view->barred() && node.view->disk != identity::Disk::kDamaged) continue;
+    if (!node.view->fenced() && node.view->disk != identity::Disk::kDamaged) continue;
     const raft::Member& healthy = leader->view->self;
     const Address at = {healthy.client_host, healthy.ClientPort(options.connect.tls != nullptr)};
     advise(fmt::format("{} is barred or damaged: {} replace {} gives it the data",
@@ -516,17 +516,17 @@ class Recovery {
   // nodes are blank and a backup is from its latest generation.
   bool AwaitsItsTurn(const Group& group) const {
     const uint64_t generation = group.Generation();
-    const auto barred = [generation](const identity::Surveyed& node) {
-      return node.view && node.view->barred_by > generation;
+    const auto fenced = [generation](const identity::Surveyed& node) {
+      return node.view && node.view->fenced_by > generation;
     };
-    const auto blank = [](const identity::Surveyed& node) {
-      return node.view && node.view->blank();
+    const auto uninitialized = [](const identity::Surveyed& node) {
+      return node.view && node.view->uninitialized();
     };
     const auto saved = [generation](const SourceFile& file) {
       return file.meta.membership.generation == generation;
     };
-    return std::ranges::any_of(group.nodes, barred) ||
-           (std::ranges::all_of(group.nodes, blank) &&
+    return std::ranges::any_of(group.nodes, fenced) ||
+           (std::ranges::all_of(group.nodes, uninitialized) &&
             std::ranges::any_of(sources_.files(), saved));
   }
 
@@ -543,7 +543,7 @@ class Recovery {
     const auto is_member = [&group](const identity::Surveyed& node) {
       return identity::FindMember(group.known, identity::AddressOf(node.view->self)) != nullptr;
     };
-    const bool in_place = HasAnyData(group) || std::ranges::any_of(plan.founders, is_member);
+    const bool in_place = HasAnyData(group) || std::ranges::any_of(plan.initial_members, is_member);
     std::string silent = in_place && !plan.absent.empty() ? NameNode(plan.absent.front()) : "";
     for (const identity::Surveyed& node : group.nodes) {
       const bool named = std::ranges::count(access_.addresses, node.address) != 0;
@@ -573,18 +573,18 @@ class Recovery {
     if (options_.generation != 0 && options_.yes)
       KIWI_RETURN_IF_ERROR(CheckNotRunBefore(group, job->plan));
     std::map<uint64_t, std::string> disks;
-    for (const identity::Surveyed& founder : job->plan.founders) {
-      const std::string at = founder.address.ToString();
-      if (const auto [other, is_new] = disks.emplace(founder.view->self.incarnation, at);
-          !is_new && founder.view->last_index != 0) {
+    for (const identity::Surveyed& initial_member : job->plan.initial_members) {
+      const std::string at = initial_member.address.ToString();
+      if (const auto [other, is_new] = disks.emplace(initial_member.view->self.disk_id, at);
+          !is_new && initial_member.view->last_index != 0) {
         return RefuseRecovery(at + " and " + other->second + " have copies of one disk: stop one");
       }
-      KIWI_RETURN_IF_ERROR(CheckFounder(*founder.view, job->group()).WithContext(at));
+      KIWI_RETURN_IF_ERROR(CheckInitialMember(*initial_member.view, job->group()).WithContext(at));
     }
     return PlanSlots(job->plan, shards::SlotSet::All(), job);
   }
 
-  Status CheckFounder(const identity::NodeView& node, const raft::Membership& group) const {
+  Status CheckInitialMember(const identity::NodeView& node, const raft::Membership& group) const {
     const bool sharded = group.shard != shards::kFirstShard || cluster_.groups.size() > 1;
     for (const SourceFile& file : sources_.files()) {
       KIWI_RETURN_IF_ERROR(
@@ -607,14 +607,14 @@ class Recovery {
   Status PlanSlots(const RecoveryPlan& plan, const shards::SlotSet& replaceable, Job* job) {
     const raft::Membership& group = plan.record.membership;
     const bool own_log = job->request.source == Source::kSurvivors;
-    const Survivor survivor =
-        FindSurvivor(std::span(plan.founders).first(own_log ? 1 : plan.founders.size()));
+    const Survivor survivor = FindSurvivor(
+        std::span(plan.initial_members).first(own_log ? 1 : plan.initial_members.size()));
     KIWI_ASSIGN_OR_RETURN(job->start, PlanShardStart(nodes_, cluster_, group, lost_));
     job->owned =
         job->start ? job->start->directory.slots.SlotsOf(group.shard) : shards::SlotSet::All();
-    const shards::SlotSet spared = (job->owned - replaceable) & survivor.slots;
-    KIWI_ASSIGN_OR_RETURN(job->slots, sources_.Assign(group, job->owned - spared, survivor));
-    job->slots.kept = job->slots.kept | spared;
+    const shards::SlotSet retained = (job->owned - replaceable) & survivor.slots;
+    KIWI_ASSIGN_OR_RETURN(job->slots, sources_.Assign(group, job->owned - retained, survivor));
+    job->slots.kept = job->slots.kept | retained;
     if (replaces_keys()) job->arriving = survivor.arriving - job->owned;
     job->ceded = survivor.slots - survivor.arriving - job->owned;
     if (own_log && !job->start) job->slots.emptied = {};
@@ -656,15 +656,15 @@ class Recovery {
         !HasAnyData(old))
       ShowLine("loses",
                "the keys of any shard that is younger than the backup and does not answer");
-    const uint64_t kept = job.plan.founders.front().view->membership.generation;
+    const uint64_t kept = job.plan.initial_members.front().view->membership.generation;
     if (!replaces_keys() && kept < old.Generation())
       AddLine("loses", fmt::format("all writes after generation {}", GenerationNumber(kept)));
     if (MayHaveGoneOn(old, job.plan))
       AddLine("loses",
               "all writes of an earlier recovery, if the nodes that do not answer have gone on");
     DescribeUsers(job);
-    for (const identity::Seat& seat : job.plan.record.seats)
-      ShowLine("uses", NameNode(*group.Find(seat.node)));
+    for (const identity::Reservation& reservation : job.plan.record.reservations)
+      ShowLine("uses", NameNode(*group.Find(reservation.node)));
     for (const raft::Member& member : job.plan.absent)
       AddLine("stop",
               NameNode(member) + ", which does not answer; it may serve until it meets the others");
@@ -678,7 +678,7 @@ class Recovery {
       return slots == job.owned ? "" : " in the slots " + slots.ToString();
     };
     if (!replaces_keys()) {
-      const identity::NodeView& donor = *job.plan.founders.front().view;
+      const identity::NodeView& donor = *job.plan.initial_members.front().view;
       const bool damaged = donor.disk != identity::Disk::kIntact;
       AddLine("keeps",
               fmt::format("the data of {}, up to entry {}", NameNode(donor.self), donor.last_index),
@@ -695,8 +695,9 @@ class Recovery {
         ShowLine("loses", fmt::format("all writes of generation {}, if it has begun on other nodes",
                                       GenerationNumber(job.plan.ended)));
       }
-      if (cluster_.groups.at(job.group().shard).CheckedIn().state == identity::State::kBehind)
-        DescribeBehind(job);
+      if (cluster_.groups.at(job.group().shard).CheckedIn().state ==
+          identity::State::kNeedsRecovery)
+        DescribeMissingWrites(job);
     }
     for (size_t i = 0; i < sources_.files().size(); ++i) {
       const SourceFile& file = sources_.files()[i];
@@ -718,7 +719,7 @@ class Recovery {
                                   sources_.files().front().meta.membership.cluster_id));
     }
     if (replaces_keys() && !job.slots.kept.empty()) {
-      const identity::NodeView& survivor = *FindSurvivor(job.plan.founders).node->view;
+      const identity::NodeView& survivor = *FindSurvivor(job.plan.initial_members).node->view;
       const Group& old = cluster_.groups.at(job.group().shard);
       AddLine(
           "keeps",
@@ -741,9 +742,9 @@ class Recovery {
                            ", if their source has handed them over");
   }
 
-  // Prints the losses of a shard that lacks acknowledged writes (State::kBehind). The cause is an old copy of its disks
+  // Prints the losses of a shard that lacks acknowledged writes (State::kNeedsRecovery). The cause is an old copy of its disks
   // or, if it has lost slots, possibly another shard's recovery.
-  void DescribeBehind(const Job& job) const {
+  void DescribeMissingWrites(const Job& job) const {
     if (job.ceded.empty())
       return ShowLine("loses", "all later writes, because these disks are an older copy");
     ShowLine("note",
@@ -768,7 +769,7 @@ class Recovery {
   // Returns the node from which the shard takes its users, or null if its own data have newer ones or no node has any.
   const identity::Surveyed* FindSourceOfUsers(const Job& job) const {
     const bool own_log = job.request.source == Source::kSurvivors;
-    const identity::NodeView& donor = *job.plan.founders.front().view;
+    const identity::NodeView& donor = *job.plan.initial_members.front().view;
     const identity::Surveyed* const holder =
         FindNewestUsers(cluster_, own_log ? donor.self.id : raft::kNoNode);
     if (holder == nullptr) return nullptr;
@@ -835,11 +836,13 @@ class Recovery {
       identity::NodeView next = *node.view;
       KIWI_ASSIGN_OR_RETURN(next.peers,
                             identity::SurveyRestart(nodes_, node.address, /*needs_keys=*/true));
-      return CheckFounder(next, job.group()).WithContext(node.address.ToString());
+      return CheckInitialMember(next, job.group()).WithContext(node.address.ToString());
     };
-    for (const identity::Surveyed& node : plan.founders) KIWI_RETURN_IF_ERROR(check_restart(node));
+    for (const identity::Surveyed& node : plan.initial_members)
+      KIWI_RETURN_IF_ERROR(check_restart(node));
     KIWI_RETURN_IF_ERROR(Prepare(job, plan));
-    return check_restart(plan.founders.front());  // The staged file may have filled its disk.
+    return check_restart(
+        plan.initial_members.front());  // The staged file may have filled its disk.
   }
 
   Status CarryOut(std::vector<Job>& jobs) {
@@ -848,9 +851,9 @@ class Recovery {
     // Stop (bar) the disks of all shards after the first now, so that no slot moves from one of them to a shard that is
     // already recovered.
     for (const Job& job : std::span(jobs).subspan(1)) {
-      for (const identity::Surveyed& node : job.plan.founders)
+      for (const identity::Surveyed& node : job.plan.initial_members)
         KIWI_RETURN_IF_ERROR(
-            nodes_.Call(node.address, identity::Bar{job.group(), job.plan.ended}).status());
+            nodes_.Call(node.address, identity::Fence{job.group(), job.plan.ended}).status());
     }
     for (Job& job : jobs) {
       const auto prepare = [&](RecoveryPlan& plan) {
@@ -858,7 +861,7 @@ class Recovery {
         now.plan = plan;
         // ReadUsers is called for its side effect: the surviving node applies its whole log, so that the survey below
         // sees its last changes of users and slots.
-        const identity::Surveyed* const survivor = FindSurvivor(plan.founders).node;
+        const identity::Surveyed* const survivor = FindSurvivor(plan.initial_members).node;
         if (survivor != nullptr && job.request.source == Source::kFile)
           KIWI_RETURN_IF_ERROR(nodes_.Call(survivor->address, identity::ReadUsers{}).status());
         KIWI_RETURN_IF_ERROR(Survey());
@@ -879,12 +882,12 @@ class Recovery {
       }
       // Wait until this shard has its data and a leader, because later shards need its users and directory. Wait for it
       // to serve only after the loop, because another shard must confirm it first (cluster/shards/core/check_in.h).
-      KIWI_RETURN_IF_ERROR(AwaitService(job.plan.founders, shards::kNoShard, job.group().generation,
-                                        &job.plan.record));
+      KIWI_RETURN_IF_ERROR(AwaitService(job.plan.initial_members, shards::kNoShard,
+                                        job.group().generation, &job.plan.record));
     }
     for (const Job& job : jobs)
       KIWI_RETURN_IF_ERROR(
-          AwaitService(job.plan.founders, job.group().shard, job.group().generation));
+          AwaitService(job.plan.initial_members, job.group().shard, job.group().generation));
     return {};
   }
 
@@ -913,16 +916,16 @@ class Recovery {
       logged.push_back(acl::MakeUsersCommand(acl::kReplaceUsersCommand, {}));
     }
     if (job.request.source != Source::kFile) return {};
-    return sources_.Stage(nodes_, job.slots, FindSurvivor(plan.founders), &plan);
+    return sources_.Stage(nodes_, job.slots, FindSurvivor(plan.initial_members), &plan);
   }
 
   // Waits until the nodes have the data and a leader. Unless `id` is kNoShard, also waits until the shard has passed
   // its check-in (cluster/shards/core/check_in.h). If `record` is set, it is sent to the other founders once the first one has
   // taken it, in case they missed it.
-  Status AwaitService(const std::vector<identity::Surveyed>& founders, ShardId id,
-                      uint64_t generation, const identity::Ticket* record = nullptr) {
+  Status AwaitService(const std::vector<identity::Surveyed>& initial_members, ShardId id,
+                      uint64_t generation, const identity::JoinToken* record = nullptr) {
     std::vector<Address> addresses;
-    for (const identity::Surveyed& node : founders) {
+    for (const identity::Surveyed& node : initial_members) {
       if (node.view) addresses.push_back(node.address);
     }
     const Status status = RetryWhileBusy(timeout_ms(), [&]() -> Status {

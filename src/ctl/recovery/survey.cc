@@ -120,13 +120,13 @@ Result<RaftAccess> OpenRaftAccess(const RaftAccessOptions& options) {
   }
   if (!options.addresses.empty()) return access;
   const auto asked = identity::Survey(*access.nodes, access.addresses).front().view;
-  if (asked && asked->blank())
+  if (asked && asked->uninitialized())
     std::ranges::copy(asked->peers.listed, back_inserter(access.addresses));
   return access;
 }
 
 bool IsInService(const identity::NodeView& node) {
-  return node.disk == identity::Disk::kIntact && !node.barred() && !node.diverged && !node.record &&
+  return node.disk == identity::Disk::kIntact && !node.fenced() && !node.diverged && !node.record &&
          node.leader != raft::kNoNode;
 }
 
@@ -155,8 +155,8 @@ shards::ShardView ShardViewOf(const Surveyed& node) {
 bool HasLostDirectory(const Surveyed& node) {
   const shards::ShardView own = ShardViewOf(node);
   if (!node.view || own.state.directory.shards.size() > 1) return false;
-  const bool lost_log = !node.view->blank() && node.view->disk != identity::Disk::kIntact;
-  return node.view->called_as != 0 || own.condition.state == identity::State::kBehind ||
+  const bool lost_log = !node.view->uninitialized() && node.view->disk != identity::Disk::kIntact;
+  return node.view->called_as != 0 || own.condition.state == identity::State::kNeedsRecovery ||
          (lost_log && own.caller);
 }
 
@@ -168,7 +168,7 @@ void AddStates(const Group& group, std::vector<shards::ShardState>* states) {
 }
 
 bool Leads(const Surveyed& node) {
-  return node.view && !node.view->barred() && node.view->leader == node.view->self.id;
+  return node.view && !node.view->fenced() && node.view->leader == node.view->self.id;
 }
 
 raft::Membership MembershipOf(uint64_t cluster_id, const shards::ShardInfo& entry) {
@@ -205,13 +205,13 @@ class Surveyor {
   // Surveys the groups of these nodes.
   Status Begin(const Addresses& addresses) {
     for (const Address& address : addresses) {
-      if (IsPlaced(address) || HasSurveyed(blank_, address)) continue;
+      if (IsPlaced(address) || HasSurveyed(uninitialized_, address)) continue;
       std::vector<Surveyed> found = identity::SurveyGroup(nodes_, {address}, {});
       const auto member = std::ranges::find_if(found, [](const Surveyed& node) {
         return node.view && node.view->membership.cluster_id != 0;
       });
       if (member == found.end()) {
-        std::ranges::move(found, std::back_inserter(blank_));
+        std::ranges::move(found, std::back_inserter(uninitialized_));
         continue;
       }
       const raft::Membership& group = member->view->membership;
@@ -222,18 +222,19 @@ class Surveyor {
       known.known = {.cluster_id = cluster_id_, .shard = group.shard};
       std::ranges::move(found, std::back_inserter(known.nodes));
     }
-    if (cluster_id_ != 0 || std::ranges::any_of(blank_, [](auto& n) { return n.view.has_value(); }))
+    if (cluster_id_ != 0 ||
+        std::ranges::any_of(uninitialized_, [](auto& n) { return n.view.has_value(); }))
       return {};
     return {StatusCode::kBusy,
             fmt::format("{} does not answer ({}); kiwi-ctl needs the nodes' raft secret, and with "
                         "tls-cluster a node's certificate",
-                        blank_.front().address.ToString(), blank_.front().error)};
+                        uninitialized_.front().address.ToString(), uninitialized_.front().error)};
   }
 
   // Finds the other shards through nodes that have lost their shard directory. A shard that was wiped or rolled back
   // still remembers which node of another shard last called it.
   Status FollowCallers() {
-    std::vector<Surveyed> nodes = blank_;
+    std::vector<Surveyed> nodes = uninitialized_;
     for (const auto& [id, group] : cluster_.groups)
       std::ranges::copy(group.nodes, std::back_inserter(nodes));
     Addresses callers;
@@ -291,7 +292,7 @@ class Surveyor {
     if (cluster_.groups.size() == 1) newcomers_shard = cluster_.groups.begin()->first;
     const auto group = cluster_.groups.find(newcomers_shard);
     Addresses newcomers;
-    for (const Surveyed& node : blank_) {
+    for (const Surveyed& node : uninitialized_) {
       if (IsPlaced(node.address) || (node.view && IsPlaced(identity::AddressOf(node.view->self))))
         continue;
       if (node.view && group == cluster_.groups.end()) {
@@ -328,7 +329,7 @@ class Surveyor {
         for (const shards::NodeInfo& node : entry.nodes) former.push_back(node.address);
       }
     }
-    const auto is_named = [this](const Address& at) { return HasSurveyed(blank_, at); };
+    const auto is_named = [this](const Address& at) { return HasSurveyed(uninitialized_, at); };
     const bool in_place = std::ranges::any_of(former, is_named);
     for (const Surveyed& node : identity::Survey(nodes_, former)) {
       if (node.refused) {
@@ -349,7 +350,7 @@ class Surveyor {
   identity::Nodes& nodes_;
   uint64_t cluster_id_ = 0;
   ClusterSurvey cluster_;
-  std::vector<Surveyed> blank_;  // Nodes that are blank or silent, and know no member.
+  std::vector<Surveyed> uninitialized_;  // Nodes that are blank or silent, and know no member.
 };
 
 }  // namespace
@@ -394,8 +395,8 @@ Result<ClusterSurvey> SurveyCluster(identity::Nodes& nodes, const Addresses& add
   return surveyor.Finish(newcomers_shard);
 }
 
-Survivor FindSurvivor(std::span<const Surveyed> founders) {
-  const Surveyed& best = *std::ranges::max_element(founders, {}, [](const Surveyed& node) {
+Survivor FindSurvivor(std::span<const Surveyed> initial_members) {
+  const Surveyed& best = *std::ranges::max_element(initial_members, {}, [](const Surveyed& node) {
     const identity::NodeView& view = *node.view;
     return std::tuple(view.last_index != 0, view.membership.generation, !view.distrusted,
                       view.last_term, view.last_index);

@@ -96,7 +96,7 @@ Result<ClusterSurvey> SurveyCluster(identity::Nodes& nodes, const std::vector<Ad
                                     shards::ShardId newcomers_shard);
 
 // Returns the node with the newest data among `founders`, the members of the recovered shard.
-Survivor FindSurvivor(std::span<const identity::Surveyed> founders);
+Survivor FindSurvivor(std::span<const identity::Surveyed> initial_members);
 
 // Returns the node of any shard that has the newest ACL users, even on a damaged disk, or null. The node with the id
 // `donor` wins a tie.

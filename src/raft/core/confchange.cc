@@ -50,7 +50,7 @@ void ApplyStep(const ConfChangeStep& step, Membership* conf) {
 
 bool BeginsNewLog(const Membership& current, const Member& member) {
   const Member* const known = current.Find(member.id);
-  return known != nullptr && known->incarnation != 0 && known->incarnation != member.incarnation;
+  return known != nullptr && known->disk_id != 0 && known->disk_id != member.disk_id;
 }
 
 // Checks that a step names each member record of `change`. A member with a new log (a new incarnation) has lost its

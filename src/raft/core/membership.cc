@@ -63,8 +63,8 @@ void Core::SetConf(Membership conf) {
   std::erase_if(progress_, [&](const Progress& pr) {
     const Member* const before = conf_.Find(pr.id);
     const Member* const after = conf.Find(pr.id);
-    return before != nullptr && after != nullptr && before->incarnation != 0 &&
-           before->incarnation != after->incarnation && !KIWI_MUTANT(kNewLogKeepsProgress);
+    return before != nullptr && after != nullptr && before->disk_id != 0 &&
+           before->disk_id != after->disk_id && !KIWI_MUTANT(kNewLogKeepsProgress);
   });
   conf_ = std::move(conf);
   conf_changed_ = true;

@@ -71,7 +71,7 @@
   X(kOvertakenEntryKept, "an entry stays open after one of a later term has committed")           \
   X(kEntryPartlyTracked, "a leader runs only its own clients' part of an entry")                  \
   X(kDuplicateAccepted, "a leader accepts a forwarded write twice")                               \
-  X(kIncarnationIgnored, "the writes of a restarted follower count as duplicates")                \
+  X(kRunIdIgnored, "the writes of a restarted follower count as duplicates")                      \
   X(kResentRefusalBelieved, "a refusal ends a write that was sent twice")                         \
   X(kNoResend, "writes are not sent again after a broken connection")                             \
   X(kSnapshotKeepsAppended, "an entry that a snapshot covers is later taken for lost")            \

@@ -28,8 +28,8 @@ struct InitialState {
   // Directory with the state machine's checkpoints, from the last LogBatch::state_dir. Empty: the
   // directory that a new node starts with.
   std::string state_dir;
-  // Disk id (Member::incarnation), or 0 if not written yet.
-  uint64_t incarnation = 0;
+  // Disk id (Member::disk_id), or 0 if not written yet.
+  uint64_t disk_id = 0;
 };
 
 // One atomic mutation of the log. Its parts take effect in this order: snapshot, entries (which
@@ -41,7 +41,7 @@ struct LogBatch {
   // Directory in which the snapshot was staged. This batch makes it the state machine's directory.
   // Null: unchanged.
   const std::string* state_dir = nullptr;
-  const uint64_t* incarnation = nullptr;  // null: unchanged
+  const uint64_t* disk_id = nullptr;  // null: unchanged
   // Contiguous entries, from an index above the snapshot's and at most last_index + 1. They replace
   // all entries from their first index on.
   const std::vector<Entry>* entries = nullptr;

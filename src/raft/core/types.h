@@ -60,7 +60,7 @@ struct Member {
   int client_port = 0;
   // Id of the member's disk, or 0 if it has none yet. A new value for the same node id means that
   // the member has lost everything that it had acknowledged.
-  uint64_t incarnation = 0;
+  uint64_t disk_id = 0;
   uint64_t feature_level = 0;  // highest level that its build supports; 0: not known yet
   int client_tls_port = 0;     // for clients that use TLS; 0: none
 
@@ -69,7 +69,7 @@ struct Member {
   int ClientPort(bool tls) const { return tls || client_port == 0 ? client_tls_port : client_port; }
   bool Valid() const;
   static auto Fields(auto& m) {
-    return std::tie(m.id, m.raft_host, m.raft_port, m.client_host, m.client_port, m.incarnation,
+    return std::tie(m.id, m.raft_host, m.raft_port, m.client_host, m.client_port, m.disk_id,
                     m.feature_level, m.client_tls_port);
   }
   bool operator==(const Member&) const = default;

@@ -16,10 +16,10 @@ namespace kiwi::identity {
 
 namespace {
 
-Status CheckFounder(const Surveyed& node, size_t count) {
+Status CheckInitialMember(const Surveyed& node, size_t count) {
   const std::string at = node.address.ToString();
   if (!node.view) return {StatusCode::kBusy, at + " does not answer (" + node.error + ")"};
-  if (!node.view->blank()) return {StatusCode::kInvalidArgument, at + " is not blank"};
+  if (!node.view->uninitialized()) return {StatusCode::kInvalidArgument, at + " is not blank"};
   if (node.view->caller) {
     return {StatusCode::kInvalidArgument, "the cluster of " + node.view->caller->ToString() +
                                               " has a member at " + at + ", and calls it"};
@@ -43,11 +43,11 @@ std::string CloneOf(const NodeView& node) {
 
 }  // namespace
 
-void AssignRoles(uint64_t voters_max, Ticket* record) {
+void AssignRoles(uint64_t voters_max, JoinToken* record) {
   raft::Membership& membership = record->membership;
-  for (const Seat& seat : record->seats) {
+  for (const Reservation& reservation : record->reservations) {
     if (voters_max == 0 || membership.voters.size() < voters_max)
-      membership.voters.push_back(seat.node);
+      membership.voters.push_back(reservation.node);
   }
   std::ranges::sort(membership.voters);
   for (const raft::Member& member : membership.members) {
@@ -73,55 +73,56 @@ Status CheckAddresses(const raft::Membership& membership) {
   return {};
 }
 
-Result<Ticket> PlanFounding(std::span<const Surveyed> nodes, uint64_t cluster_id, uint32_t shard,
-                            Entropy entropy) {
+Result<JoinToken> PlanBootstrap(std::span<const Surveyed> nodes, uint64_t cluster_id,
+                                uint32_t shard, Entropy entropy) {
   if (nodes.empty() || nodes.size() == 2 || nodes.size() > kMembersMax) {
     return Status(StatusCode::kInvalidArgument,
                   "name one node or at least three: two nodes stop when either of them does");
   }
-  std::vector<const NodeView*> founders;
+  std::vector<const NodeView*> initial_members;
   for (const Surveyed& node : nodes) {
-    KIWI_RETURN_IF_ERROR(CheckFounder(node, nodes.size()));
-    founders.push_back(&*node.view);
+    KIWI_RETURN_IF_ERROR(CheckInitialMember(node, nodes.size()));
+    initial_members.push_back(&*node.view);
   }
   // Sort the founders, so that two concurrent attempts contact the same node first. That node accepts only one of their
   // Tickets, so only one cluster is founded.
-  std::ranges::sort(founders, {}, [](const NodeView* node) {
+  std::ranges::sort(initial_members, {}, [](const NodeView* node) {
     return std::tuple(CloneOf(*node).empty(), node->self.id, AddressOf(node->self));
   });
-  Ticket record;
+  JoinToken record;
   record.membership.cluster_id = cluster_id != 0 ? cluster_id : NewId(entropy);
   record.membership.shard = shard;
   // A group's first generation is never compared with an earlier one, so it needs no real timestamp. A random time in
   // the past distinguishes it from the first generations of other shards.
   record.membership.generation = NextGeneration(0, static_cast<uint32_t>(entropy()) >> 2, entropy);
-  record.staged = CloneOf(*founders.front());
-  for (const NodeView* const node : founders) {
+  record.staged = CloneOf(*initial_members.front());
+  for (const NodeView* const node : initial_members) {
     if (!CloneOf(*node).empty() && (node->staged != record.staged || shard != 1)) {
       return Status(StatusCode::kInvalidArgument,
                     AddressOf(node->self).ToString() + " was started with --restore-from, and " +
                         (shard != 1 ? "a new shard begins empty" : "another node with other data"));
     }
     const bool taken = record.membership.Find(node->self.id) != nullptr;
-    AddSeat(*node, taken ? record.membership.last_id + 1 : node->self.id, entropy, &record);
+    AddReservation(*node, taken ? record.membership.last_id + 1 : node->self.id, entropy, &record);
   }
   if (record.staged.empty()) {
     record.hash_seed = entropy();
   } else {
-    record.donor = record.seats.front().node;
+    record.donor = record.reservations.front().node;
   }
-  AssignRoles(founders.front()->peers.voters_max, &record);
+  AssignRoles(initial_members.front()->peers.voters_max, &record);
   KIWI_RETURN_IF_ERROR(CheckAddresses(record.membership));
   return record;
 }
 
-Status CheckUnspent(std::span<const Surveyed> nodes, const Ticket& record) {
-  std::set<const Seat*> unspent;
+Status CheckUnspent(std::span<const Surveyed> nodes, const JoinToken& record) {
+  std::set<const Reservation*> unspent;
   for (const Surveyed& node : nodes) {
     if (!node.view) return {StatusCode::kBusy, node.address.ToString() + ": " + node.error};
-    if (const Seat* const seat = FindSeat(record, *node.view)) unspent.insert(seat);
+    if (const Reservation* const reservation = FindReservation(record, *node.view))
+      unspent.insert(reservation);
   }
-  if (unspent.size() == record.seats.size()) return {};
+  if (unspent.size() == record.reservations.size()) return {};
   if (!unspent.empty()) {
     return {StatusCode::kInvalidArgument,
             "only some founders have the blank disks that the record names; name all of them, or "
@@ -140,7 +141,7 @@ namespace {
 Status Refused(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
 
 Step Wait(std::string reason, Advice advice = Advice::kNone) {
-  return {.condition = {State::kBlank, std::move(reason), advice}};
+  return {.condition = {State::kUninitialized, std::move(reason), advice}};
 }
 
 // Returns the contact that knows most about the current leader, or null if none is a member. A
@@ -149,11 +150,11 @@ Step Wait(std::string reason, Advice advice = Advice::kNone) {
 const Surveyed* FindGuide(const NodeView& self, std::span<const Surveyed> contacts) {
   const Surveyed* guide = nullptr;
   const auto rank = [&self](const NodeView& v) {
-    return std::tuple(!v.barred(), FindMember(v.membership, AddressOf(self.self)) != nullptr,
+    return std::tuple(!v.fenced(), FindMember(v.membership, AddressOf(self.self)) != nullptr,
                       v.membership.generation, v.leader != raft::kNoNode, v.last_term);
   };
   for (const Surveyed& contact : contacts) {
-    if (!contact.view || contact.view->blank()) continue;
+    if (!contact.view || contact.view->uninitialized()) continue;
     if (guide == nullptr || rank(*contact.view) > rank(*guide->view)) guide = &contact;
   }
   return guide;
@@ -169,12 +170,12 @@ std::vector<Address> ContactsOf(const NodeView& self) {
 Step NextStep(const NodeView& self, std::span<const Surveyed> contacts) {
   if (const Surveyed* const guide = FindGuide(self, contacts); guide != nullptr) {
     const NodeView& view = *guide->view;
-    const raft::Member* const leader = view.barred() ? nullptr : view.membership.Find(view.leader);
+    const raft::Member* const leader = view.fenced() ? nullptr : view.membership.Find(view.leader);
     const std::string cluster = "the cluster of " + guide->address.ToString();
     if (leader == nullptr) return Wait(cluster + " has no leader", Advice::kRecover);
     return {.action = Step::Action::kAsk,
             .leader = leader->id == view.self.id ? guide->address : AddressOf(*leader),
-            .condition = {State::kBlank, "this node asks " + cluster + " to admit it"}};
+            .condition = {State::kUninitialized, "this node asks " + cluster + " to admit it"}};
   }
   if (self.caller) {
     return Wait("the cluster of " + self.caller->ToString() +
@@ -197,16 +198,18 @@ Step NextStep(const NodeView& self, std::span<const Surveyed> contacts) {
                 Advice::kCreate);
   }
   Step step = Wait("the listed node with the lowest id is about to create the cluster");
-  if (self.peers.first) step.action = Step::Action::kFound;
+  if (self.peers.first) step.action = Step::Action::kBootstrap;
   return step;
 }
 
-Result<Ticket> Admit(const raft::Membership& membership, raft::NodeId leader, const NodeView& node,
-                     const raft::Member* known, bool running, Entropy entropy) {
+Result<JoinToken> Admit(const raft::Membership& membership, raft::NodeId leader,
+                        const NodeView& node, const raft::Member* known, bool running,
+                        Entropy entropy) {
   const std::string at = AddressOf(node.self).ToString();
   // Admission discards the disk's data. Without an operator, that is safe only if the disk is blank, or if the current
   // generation of the group has removed it.
-  if (!node.blank() && (!node.removed || node.membership.generation != membership.generation))
+  if (!node.uninitialized() &&
+      (!node.removed || node.membership.generation != membership.generation))
     return Refused(at + " is not blank");
   if (known != nullptr) {
     if (!running && known->id != leader)
@@ -219,37 +222,37 @@ Result<Ticket> Admit(const raft::Membership& membership, raft::NodeId leader, co
   return Appoint(membership, leader, node, free ? node.self.id : next, entropy);
 }
 
-Result<Ticket> Appoint(const raft::Membership& membership, raft::NodeId leader,
-                       const NodeView& node, raft::NodeId id, Entropy entropy) {
+Result<JoinToken> Appoint(const raft::Membership& membership, raft::NodeId leader,
+                          const NodeView& node, raft::NodeId id, Entropy entropy) {
   for (const raft::Member& member : membership.members) {
-    if (member.id != id && member.incarnation == node.self.incarnation &&
+    if (member.id != id && member.disk_id == node.self.disk_id &&
         AddressOf(member) == AddressOf(node.self))
       return Refused(fmt::format("{} is node {}", AddressOf(member).ToString(), member.id));
   }
-  Ticket ticket{.membership = membership, .donor = leader};
-  AddSeat(node, id, entropy, &ticket);
+  JoinToken token{.membership = membership, .donor = leader};
+  AddReservation(node, id, entropy, &token);
   if (!membership.HasRole(id)) {
-    auto& learners = ticket.membership.learners;
+    auto& learners = token.membership.learners;
     learners.insert(std::ranges::lower_bound(learners, id), id);
   }
-  KIWI_RETURN_IF_ERROR(CheckMember(*ticket.membership.Find(id)));
+  KIWI_RETURN_IF_ERROR(CheckMember(*token.membership.Find(id)));
   KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(membership.FeatureLevel(), node.self.feature_level));
-  KIWI_RETURN_IF_ERROR(CheckTicket(node, ticket));
-  return ticket;
+  KIWI_RETURN_IF_ERROR(CheckToken(node, token));
+  return token;
 }
 
-Status CheckTicket(const NodeView& self, const Ticket& ticket) {
-  const Seat* const seat = FindSeat(ticket, self);
-  if (seat == nullptr) return Refused("the node has another disk by now");
-  const raft::Membership& group = ticket.membership;
+Status CheckToken(const NodeView& self, const JoinToken& token) {
+  const Reservation* const reservation = FindReservation(token, self);
+  if (reservation == nullptr) return Refused("the node has another disk by now");
+  const raft::Membership& group = token.membership;
   KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(group.FeatureLevel(), self.self.feature_level));
   if (group.shard != 1 && (self.peers.bootstrap || !self.peers.cluster_enabled))
     return Refused("a node of a shard needs cluster-enabled yes and raft.bootstrap no");
-  const bool donates = seat->node == ticket.donor;
-  const bool has_log = self.disk == Disk::kIntact && self.last_index >= ticket.donor_index;
-  if (donates && (ticket.staged.empty() ? !has_log : ticket.staged != self.staged))
+  const bool donates = reservation->node == token.donor;
+  const bool has_log = self.disk == Disk::kIntact && self.last_index >= token.donor_index;
+  if (donates && (token.staged.empty() ? !has_log : token.staged != self.staged))
     return Refused("the node no longer has the planned data");
-  if (self.blank()) return {};
+  if (self.uninitialized()) return {};
   if (self.membership.cluster_id != 0 && !SameShard(self.membership, group))
     return Refused("the node has the data of another cluster or shard");
   if (NewestKnown(self).generation > group.generation)
@@ -259,34 +262,35 @@ Status CheckTicket(const NodeView& self, const Ticket& ticket) {
   return {};
 }
 
-bool HasTaken(const NodeView& self, const Ticket& ticket) {
-  const raft::Member* const member = ticket.membership.Find(self.self.id);
-  return self.membership.generation == ticket.membership.generation && member != nullptr &&
-         member->incarnation == self.self.incarnation &&
-         std::ranges::count(ticket.seats, member->id, &Seat::node) != 0;
+bool HasTaken(const NodeView& self, const JoinToken& token) {
+  const raft::Member* const member = token.membership.Find(self.self.id);
+  return self.membership.generation == token.membership.generation && member != nullptr &&
+         member->disk_id == self.self.disk_id &&
+         std::ranges::count(token.reservations, member->id, &Reservation::node) != 0;
 }
 
-const Ticket* OfferedRecord(const NodeView& self, const NodeView& other) {
-  if (!other.record || other.barred() || !CheckTicket(self, *other.record).ok()) return nullptr;
+const JoinToken* OfferedRecord(const NodeView& self, const NodeView& other) {
+  if (!other.record || other.fenced() || !CheckToken(self, *other.record).ok()) return nullptr;
   // The donor, whose data found the group, never takes the record from another node. The others got the record from the
   // donor, so a donor that lacks it must be running on an older copy of its disk.
-  return FindSeat(*other.record, self)->node == other.record->donor ? nullptr : &*other.record;
+  return FindReservation(*other.record, self)->node == other.record->donor ? nullptr
+                                                                           : &*other.record;
 }
 
-bool IsBarredBy(const NodeView& self, const raft::Membership& successor) {
+bool IsFencedBy(const NodeView& self, const raft::Membership& successor) {
   return SameShard(self.membership, successor) &&
          successor.generation > NewestKnown(self).generation;
 }
 
 bool IsCaller(const NodeView& self, const NodeView& other) {
-  return self.adrift() && !other.adrift() &&
+  return self.orphaned() && !other.orphaned() &&
          (self.membership.cluster_id == 0 || SameShard(self.membership, other.membership));
 }
 
 raft::Membership NewestKnown(const NodeView& node) {
   return {.cluster_id = node.membership.cluster_id,
           .shard = node.membership.shard,
-          .generation = std::max(node.membership.generation, node.barred_by)};
+          .generation = std::max(node.membership.generation, node.fenced_by)};
 }
 
 }  // namespace kiwi::identity

@@ -14,20 +14,20 @@ namespace kiwi::identity {
 
 // --- Founding a group ---
 
-// Returns the Ticket that founds a new Raft group on `nodes`: the first shard of a new cluster (`cluster_id` 0), or a
+// Returns the JoinToken that founds a new Raft group on `nodes`: the first shard of a new cluster (`cluster_id` 0), or a
 // further shard. All nodes must have answered and be blank, and `nodes` must cover their raft.initial-members. If one
 // was started with --restore-from, the group begins with its data. Returns kBusy if a node has not answered, and
 // kInvalidArgument for any other obstacle.
-Result<Ticket> PlanFounding(std::span<const Surveyed> nodes, uint64_t cluster_id, uint32_t shard,
-                            Entropy entropy);
+Result<JoinToken> PlanBootstrap(std::span<const Surveyed> nodes, uint64_t cluster_id,
+                                uint32_t shard, Entropy entropy);
 
 // Returns ok if the stored founding `record` is still unused, and so may be delivered: all its nodes answer, and still
 // have the blank disks that it names. Returns kBusy if a node is silent, because that node may hold the cluster's data,
 // and kInvalidArgument for any other obstacle.
-Status CheckUnspent(std::span<const Surveyed> nodes, const Ticket& record);
+Status CheckUnspent(std::span<const Surveyed> nodes, const JoinToken& record);
 
 // Makes the nodes in record->seats voters, in order, up to `voters_max` (0: all). Other members become learners.
-void AssignRoles(uint64_t voters_max, Ticket* record);
+void AssignRoles(uint64_t voters_max, JoinToken* record);
 // Returns kInvalidArgument unless the members can reach each other at the addresses that they announce.
 Status CheckAddresses(const raft::Membership& membership);
 
@@ -38,40 +38,41 @@ Status CheckAddresses(const raft::Membership& membership);
 std::vector<Address> ContactsOf(const NodeView& self);
 
 struct Step {
-  enum class Action : uint8_t { kWait, kAsk, kFound };
+  enum class Action : uint8_t { kWait, kAsk, kBootstrap };
   Action action = Action::kWait;
   Address leader;       // The node to ask.
   Condition condition;  // The state that the node reports until the action succeeds.
 };
 
 // Decides from its contacts' answers whether a non-member waits, asks a leader to admit it, or founds a cluster. Before
-// acting on kFound, the node must have run long enough for an existing cluster to contact it, in case such a cluster
+// acting on kBootstrap, the node must have run long enough for an existing cluster to contact it, in case such a cluster
 // has a member at this address.
 Step NextStep(const NodeView& self, std::span<const Surveyed> contacts);
 
 // --- On a leader ---
 
-// Returns the Ticket for a node that asks to join. Before it replies, the leader must commit the node's new member
+// Returns the JoinToken for a node that asks to join. Before it replies, the leader must commit the node's new member
 // record, as a learner. `known` is the member at the node's address, or null. `running` is true if that member's
 // current disk is connected. Errors: kBusy if asking again may help, and otherwise kInvalidArgument.
-Result<Ticket> Admit(const raft::Membership& membership, raft::NodeId leader, const NodeView& node,
-                     const raft::Member* known, bool running, Entropy entropy);
-// Returns the Ticket that makes `node` the member `id`, at an operator's request. Returns kInvalidArgument if
-// CheckTicket refuses it, or if the node is already a member with another id.
-Result<Ticket> Appoint(const raft::Membership& membership, raft::NodeId leader,
-                       const NodeView& node, raft::NodeId id, Entropy entropy);
+Result<JoinToken> Admit(const raft::Membership& membership, raft::NodeId leader,
+                        const NodeView& node, const raft::Member* known, bool running,
+                        Entropy entropy);
+// Returns the JoinToken that makes `node` the member `id`, at an operator's request. Returns kInvalidArgument if
+// CheckToken refuses it, or if the node is already a member with another id.
+Result<JoinToken> Appoint(const raft::Membership& membership, raft::NodeId leader,
+                          const NodeView& node, raft::NodeId id, Entropy entropy);
 
 // --- On any node ---
 
-// Returns kInvalidArgument unless the node may take the Ticket, that is, give up its data to join the Ticket's group.
-Status CheckTicket(const NodeView& self, const Ticket& ticket);
+// Returns kInvalidArgument unless the node may take the JoinToken, that is, give up its data to join the JoinToken's group.
+Status CheckToken(const NodeView& self, const JoinToken& token);
 // Returns true if the node has taken this ticket before.
-bool HasTaken(const NodeView& self, const Ticket& ticket);
-// Returns other.record, the Ticket that founded the group of `other`, if it names this node and this node should take
+bool HasTaken(const NodeView& self, const JoinToken& token);
+// Returns other.record, the JoinToken that founded the group of `other`, if it names this node and this node should take
 // it. Otherwise returns null.
-const Ticket* OfferedRecord(const NodeView& self, const NodeView& other);
+const JoinToken* OfferedRecord(const NodeView& self, const NodeView& other);
 // Returns true if `successor` belongs to this node's shard, and has a newer generation than any that the node knows.
-bool IsBarredBy(const NodeView& self, const raft::Membership& successor);
+bool IsFencedBy(const NodeView& self, const raft::Membership& successor);
 // Returns true if a Hello from `other` should set self.caller: this node is adrift(), and `other` is not.
 bool IsCaller(const NodeView& self, const NodeView& other);
 // Returns the newest generation of its group that the node knows of. Sets only cluster_id, shard and

@@ -28,13 +28,13 @@ Result<Peers> SurveyRestart(Nodes& nodes, const Address& address, bool needs_key
                     std::string(reply.ok() ? "its reply is malformed" : reply.status().message()));
 }
 
-Status Deliver(Nodes& nodes, std::span<const Surveyed> surveyed, const Ticket& record) {
+Status Deliver(Nodes& nodes, std::span<const Surveyed> surveyed, const JoinToken& record) {
   std::vector<Address> addresses;
-  for (const Seat& seat : record.seats) {
-    const auto node = std::ranges::find_if(surveyed, [&seat](const Surveyed& s) {
-      return s.view && AddressOf(s.view->self) == seat.address;
+  for (const Reservation& reservation : record.reservations) {
+    const auto node = std::ranges::find_if(surveyed, [&reservation](const Surveyed& s) {
+      return s.view && AddressOf(s.view->self) == reservation.address;
     });
-    addresses.push_back(node == surveyed.end() ? seat.address : node->address);
+    addresses.push_back(node == surveyed.end() ? reservation.address : node->address);
   }
   KIWI_RETURN_IF_ERROR(
       nodes.Call(addresses.front(), Adopt{record}).status().WithContext(addresses[0].ToString()));

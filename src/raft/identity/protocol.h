@@ -24,7 +24,7 @@ struct Hello {
   static auto Fields(auto& r) { return std::tie(r.from, r.whole_record); }
 };
 
-// Asks a leader to admit the sender. The reply is a Ticket.
+// Asks a leader to admit the sender. The reply is a JoinToken.
 struct Ask {
   NodeView from;
 
@@ -33,14 +33,14 @@ struct Ask {
 
 // Makes the node join the group that `ticket` describes. The node replies once that is durable, and then restarts.
 struct Adopt {
-  Ticket ticket;
+  JoinToken token;
 
-  static auto Fields(auto& r) { return std::tie(r.ticket); }
+  static auto Fields(auto& r) { return std::tie(r.token); }
 };
 
 // Tells a node that a recovery has replaced its Raft group by `successor`, so that it acknowledges nothing more. The
 // node replies once that is durable.
-struct Bar {
+struct Fence {
   raft::Membership successor;
   // The Membership::generation that the operator has agreed to end, or 0. A node of a later one refuses.
   uint64_t ended = 0;
@@ -53,7 +53,7 @@ struct Bar {
 };
 
 // Makes the node write its applied state, or the checkpoint of a damaged disk, to its staged file, and returns the
-// file's name. A node has at most one staged file, in the format of a backup. Ticket::staged can make it the data of a
+// file's name. A node has at most one staged file, in the format of a backup. JoinToken::staged can make it the data of a
 // new group.
 struct StageOwn {
   static auto Fields(auto&) { return std::tie(); }
@@ -87,7 +87,7 @@ struct ReadShared {
 };
 
 // Returns the Peers options that the node would have after a restart, which rereads its configuration. Fails if the
-// configuration, the encryption keys or a full disk would keep the node from restarting with a Ticket.
+// configuration, the encryption keys or a full disk would keep the node from restarting with a JoinToken.
 struct CheckRestart {
   bool needs_keys = true;  // False for a node whose data are replaced.
 
@@ -103,7 +103,7 @@ struct ReadUsers {
 inline constexpr size_t kStagedPieceBytes = size_t{1} << 20;
 
 // The order of the alternatives is part of the wire format.
-using Request = std::variant<Hello, Ask, Adopt, Bar, StageOwn, ReadStaged, WriteStaged, Waive,
+using Request = std::variant<Hello, Ask, Adopt, Fence, StageOwn, ReadStaged, WriteStaged, Waive,
                              ReadShared, CheckRestart, ReadUsers>;
 
 // Reaches nodes by their addresses. Both methods block, with a timeout that depends on the request.
@@ -128,6 +128,6 @@ Result<Peers> SurveyRestart(Nodes& nodes, const Address& address, bool needs_key
 // Sends the founding `record` to the nodes in record.seats, at their addresses in `surveyed`. Succeeds once the first
 // of them has it, because the nodes also pass it to each other. If the record has a donor, only the donor is sent it.
 // The donor passes it on after loading its data, so that no other node gives up its own data before then.
-Status Deliver(Nodes& nodes, std::span<const Surveyed> surveyed, const Ticket& record);
+Status Deliver(Nodes& nodes, std::span<const Surveyed> surveyed, const JoinToken& record);
 
 }  // namespace kiwi::identity

@@ -48,21 +48,21 @@ Result<raft::Membership> NewestMembership(std::span<const Surveyed> nodes,
 }
 
 // Returns the nodes that take part in the recovery. The first one is the donor, whose data are kept.
-Result<std::vector<Surveyed>> ChooseFounders(const RecoveryRequest& request,
-                                             std::span<const Surveyed> nodes,
-                                             const raft::Membership& group) {
-  std::vector<Surveyed> founders;
+Result<std::vector<Surveyed>> ChooseInitialMembers(const RecoveryRequest& request,
+                                                   std::span<const Surveyed> nodes,
+                                                   const raft::Membership& group) {
+  std::vector<Surveyed> initial_members;
   std::set<std::pair<Address, uint64_t>> seen;  // A node may have been surveyed under two names.
   for (const Surveyed& node : nodes) {
     if (node.view && Belongs(*node.view, group) &&
-        seen.emplace(AddressOf(node.view->self), node.view->self.incarnation).second) {
-      founders.push_back(node);
+        seen.emplace(AddressOf(node.view->self), node.view->self.disk_id).second) {
+      initial_members.push_back(node);
     }
   }
   const auto silent = std::ranges::find_if(nodes, [](const Surveyed& node) { return !node.view; });
   const std::string why =
       silent == nodes.end() ? "" : " (" + silent->address.ToString() + ": " + silent->error + ")";
-  if (founders.empty()) return Impossible("no node of the group answers" + why);
+  if (initial_members.empty()) return Impossible("no node of the group answers" + why);
   // If no node knows the old cluster id, a silent node could never be told that its group has ended, so all must
   // answer.
   if (group.cluster_id == 0 && silent != nodes.end())
@@ -70,55 +70,56 @@ Result<std::vector<Surveyed>> ChooseFounders(const RecoveryRequest& request,
   const auto chosen = [&request](const NodeView& node) {
     return HasData(node) && node.self.id == request.donor;
   };
-  std::ranges::sort(founders, [&](const Surveyed& a, const Surveyed& b) {
+  std::ranges::sort(initial_members, [&](const Surveyed& a, const Surveyed& b) {
     return std::tuple(chosen(*a.view), Rank(*a.view), AddressOf(b.view->self)) >
            std::tuple(chosen(*b.view), Rank(*b.view), AddressOf(a.view->self));
   });
-  const NodeView& donor = *founders.front().view;
+  const NodeView& donor = *initial_members.front().view;
   if (request.donor != raft::kNoNode && !chosen(donor))
     return Impossible("node " + std::to_string(request.donor) + " does not answer, or has no data");
   if (request.source == Source::kSurvivors && !HasData(donor))
     return Impossible(
         "no node that answers has data: name a backup, an archive, or a checkpoint in a node's "
         "quarantine folder, or start empty");
-  return founders;
+  return initial_members;
 }
 
 // Adds each founder to record->seats. A founder gets the id of the old member at its address, except that a donor with
 // an intact disk keeps its own id.
-void AssignSeats(std::span<const Surveyed> founders, const raft::Membership& group, Entropy entropy,
-                 Ticket* record) {
-  for (const Surveyed& founder : founders) {
-    const NodeView& node = *founder.view;
+void AssignReservations(std::span<const Surveyed> initial_members, const raft::Membership& group,
+                        Entropy entropy, JoinToken* record) {
+  for (const Surveyed& initial_member : initial_members) {
+    const NodeView& node = *initial_member.view;
     const raft::Member* known = FindMember(group, AddressOf(node.self));
-    if (known == nullptr) known = FindMember(group, founder.address);
+    if (known == nullptr) known = FindMember(group, initial_member.address);
     raft::NodeId id = known != nullptr ? known->id : node.self.id;
     const auto holds_id = [&](const Surveyed& other) {
-      return &other != &founder && known == nullptr && other.view && group.Find(id) != nullptr &&
-             AddressOf(*group.Find(id)) == AddressOf(other.view->self);
+      return &other != &initial_member && known == nullptr && other.view &&
+             group.Find(id) != nullptr && AddressOf(*group.Find(id)) == AddressOf(other.view->self);
     };
-    if (record->membership.Find(id) != nullptr || std::ranges::any_of(founders, holds_id))
+    if (record->membership.Find(id) != nullptr || std::ranges::any_of(initial_members, holds_id))
       id = record->membership.last_id + 1;
-    if (&founder == &founders.front() && node.disk == Disk::kIntact) id = node.self.id;
-    AddSeat(node, id, entropy, record);
+    if (&initial_member == &initial_members.front() && node.disk == Disk::kIntact)
+      id = node.self.id;
+    AddReservation(node, id, entropy, record);
   }
 }
 
 // Returns the members whose acknowledged writes the donor may lack.
 std::vector<raft::NodeId> LostWith(const RecoveryPlan& plan, const raft::Membership& group) {
-  const NodeView& donor = *plan.founders.front().view;
+  const NodeView& donor = *plan.initial_members.front().view;
   std::vector<raft::NodeId> lost;
   for (const raft::Member& member : group.members) {
-    const auto covered = [&](const Surveyed& founder) {
-      const NodeView& node = *founder.view;
-      return node.self.incarnation == member.incarnation && node.disk == Disk::kIntact &&
+    const auto covered = [&](const Surveyed& initial_member) {
+      const NodeView& node = *initial_member.view;
+      return node.self.disk_id == member.disk_id && node.disk == Disk::kIntact &&
              node.membership.generation == group.generation && !node.maybe_short &&
              donor.membership.generation == group.generation &&
              (&node == &donor || (!node.diverged && !donor.diverged &&
                                   std::tie(node.last_term, node.last_index) <=
                                       std::tie(donor.last_term, donor.last_index)));
     };
-    if (std::ranges::none_of(plan.founders, covered)) lost.push_back(member.id);
+    if (std::ranges::none_of(plan.initial_members, covered)) lost.push_back(member.id);
   }
   return lost;
 }
@@ -142,7 +143,7 @@ std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
           if (member.raft_port != 0 && AddressOf(member) != AddressOf(node.view->self))
             addresses.push_back(AddressOf(member));
         }
-        if (node.view->adrift())
+        if (node.view->orphaned())
           std::ranges::copy(node.view->peers.listed, back_inserter(addresses));
         if (node.view->caller) addresses.push_back(*node.view->caller);
       }
@@ -156,7 +157,7 @@ std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
   }
 }
 
-bool CanGoOn(std::span<const Surveyed> nodes, const raft::Membership& group) {
+bool CanContinue(std::span<const Surveyed> nodes, const raft::Membership& group) {
   const Result<raft::Membership> newest = NewestMembership(nodes, group);
   if (!newest.ok()) return false;
   std::set<uint64_t> able;              // Disk ids of the members that can vote.
@@ -164,13 +165,13 @@ bool CanGoOn(std::span<const Surveyed> nodes, const raft::Membership& group) {
   for (const Surveyed& node : nodes) {
     if (!node.view || !SameShard(node.view->membership, *newest)) continue;
     const NodeView& view = *node.view;
-    if (view.barred_by > newest->generation) return false;
+    if (view.fenced_by > newest->generation) return false;
     if (view.membership.generation != newest->generation || view.removed) continue;
     if (view.diverged) return false;
     const raft::Member* const member = newest->Find(view.self.id);
-    if (member != nullptr && member->incarnation == view.self.incarnation &&
-        view.disk != Disk::kDamaged && !view.maybe_short) {
-      able.insert(member->incarnation);
+    if (member != nullptr && member->disk_id == view.self.disk_id && view.disk != Disk::kDamaged &&
+        !view.maybe_short) {
+      able.insert(member->disk_id);
       const bool votes = std::ranges::binary_search(view.membership.voters, view.self.id);
       if (votes && HasData(view) && (candidate == nullptr || Rank(view) > Rank(*candidate)))
         candidate = &view;
@@ -179,7 +180,7 @@ bool CanGoOn(std::span<const Surveyed> nodes, const raft::Membership& group) {
   const auto has_quorum = [&able](const raft::Membership& by) {
     const auto majority = [&](const std::vector<raft::NodeId>& voters) {
       const auto votes = std::ranges::count_if(by.members, [&](const raft::Member& member) {
-        return able.contains(member.incarnation) && std::ranges::binary_search(voters, member.id);
+        return able.contains(member.disk_id) && std::ranges::binary_search(voters, member.id);
       });
       return voters.empty() || 2 * votes > std::ssize(voters);
     };
@@ -197,41 +198,41 @@ Result<RecoveryPlan> PlanRecovery(const RecoveryRequest& request, std::span<cons
                                   Entropy entropy) {
   KIWI_ASSIGN_OR_RETURN(const raft::Membership group, NewestMembership(nodes, request.group));
   RecoveryPlan plan{.ended = group.generation};
-  KIWI_ASSIGN_OR_RETURN(plan.founders, ChooseFounders(request, nodes, group));
-  for (const Surveyed& node : plan.founders)
-    plan.ended = std::max(plan.ended, node.view->barred_by);
+  KIWI_ASSIGN_OR_RETURN(plan.initial_members, ChooseInitialMembers(request, nodes, group));
+  for (const Surveyed& node : plan.initial_members)
+    plan.ended = std::max(plan.ended, node.view->fenced_by);
 
-  Ticket& record = plan.record;
+  JoinToken& record = plan.record;
   record.membership.cluster_id = group.cluster_id != 0 ? group.cluster_id : NewId(entropy);
   record.membership.shard = group.shard;
   record.membership.generation = NextGeneration(plan.ended, request.time_s, entropy);
   record.membership.last_id = group.last_id;
-  AssignSeats(plan.founders, group, entropy, &record);
-  const NodeView& donor = *plan.founders.front().view;
+  AssignReservations(plan.initial_members, group, entropy, &record);
+  const NodeView& donor = *plan.initial_members.front().view;
   if (request.source == Source::kNothing) {
     record.hash_seed = entropy();
   } else {
-    record.donor = record.seats.front().node;
+    record.donor = record.reservations.front().node;
   }
   if (request.source == Source::kSurvivors) {
     plan.lost_with = LostWith(plan, group);
     if (donor.disk == Disk::kIntact) {
       raft::Member kept = *record.membership.Find(record.donor);
-      kept.incarnation = donor.self.incarnation;
+      kept.disk_id = donor.self.disk_id;
       record.membership.Put(kept);
       record.donor_index = donor.last_index;
     }
   }
   for (raft::Member member : group.members) {
-    const raft::Member* const seated = record.membership.Find(member.id);
+    const raft::Member* const reserved = record.membership.Find(member.id);
     const auto present = [&member](const Surveyed& node) {
       return node.address == AddressOf(member) || AddressOf(node.view->self) == AddressOf(member) ||
-             node.view->self.incarnation == member.incarnation;
+             node.view->self.disk_id == member.disk_id;
     };
-    if (std::ranges::any_of(plan.founders, present) || member.raft_port == 0) continue;
+    if (std::ranges::any_of(plan.initial_members, present) || member.raft_port == 0) continue;
     plan.absent.push_back(member);
-    member.incarnation = NewId(entropy);
-    if (seated != nullptr) member.id = record.membership.last_id + 1;
+    member.disk_id = NewId(entropy);
+    if (reserved != nullptr) member.id = record.membership.last_id + 1;
     if (donor.self.raft_port != 0 && FindMember(record.membership, AddressOf(member)) == nullptr)
       record.membership.Put(member);
   }
@@ -251,13 +252,13 @@ Result<RecoveryPlan> Recover(Nodes& nodes, const RecoveryRequest& request,
                              FunctionRef<Status(RecoveryPlan&)> prepare) {
   const raft::Membership& successor = confirmed.record.membership;
   // Send Bar to the leader last, so that it has applied everything that the group has acknowledged.
-  std::vector<Surveyed> order = confirmed.founders;
+  std::vector<Surveyed> order = confirmed.initial_members;
   std::ranges::stable_partition(
       order, [](const Surveyed& node) { return node.view->leader != node.view->self.id; });
   std::vector<Address> addresses;
   for (const Surveyed& node : order) {
     addresses.push_back(node.address);
-    KIWI_RETURN_IF_ERROR(nodes.Call(node.address, Bar{successor, confirmed.ended})
+    KIWI_RETURN_IF_ERROR(nodes.Call(node.address, Fence{successor, confirmed.ended})
                              .status()
                              .WithContext(node.address.ToString()));
   }
@@ -265,21 +266,21 @@ Result<RecoveryPlan> Recover(Nodes& nodes, const RecoveryRequest& request,
   const std::vector<Surveyed> frozen = Survey(nodes, addresses);
   KIWI_ASSIGN_OR_RETURN(RecoveryPlan plan, PlanRecovery(request, frozen, entropy));
   const auto stands_still = [&successor](const Surveyed& node) {
-    return node.view->membership.cluster_id == 0 || node.view->barred_by == successor.generation;
+    return node.view->membership.cluster_id == 0 || node.view->fenced_by == successor.generation;
   };
-  if (plan.founders.size() != confirmed.founders.size() ||
-      !std::ranges::all_of(plan.founders, stands_still) ||
+  if (plan.initial_members.size() != confirmed.initial_members.size() ||
+      !std::ranges::all_of(plan.initial_members, stands_still) ||
       !std::ranges::includes(confirmed.lost_with, plan.lost_with)) {
     return Status(StatusCode::kBusy, "the nodes have changed since the plan was made");
   }
   plan.ended = confirmed.ended;
   plan.record.membership.generation = successor.generation;
-  const Surveyed& donor = plan.founders.front();
+  const Surveyed& donor = plan.initial_members.front();
   if (request.source == Source::kSurvivors && donor.view->disk != Disk::kIntact) {
     KIWI_ASSIGN_OR_RETURN(plan.record.staged, nodes.Call(donor.address, StageOwn{}));
   }
   KIWI_RETURN_IF_ERROR(prepare(plan));
-  KIWI_RETURN_IF_ERROR(Deliver(nodes, plan.founders, plan.record));
+  KIWI_RETURN_IF_ERROR(Deliver(nodes, plan.initial_members, plan.record));
   return plan;
 }
 

@@ -43,10 +43,10 @@ struct RecoveryPlan {
   // The newest Membership::generation that any node knows. If the donor's data are of an earlier one, all writes of
   // this generation are lost.
   uint64_t ended = 0;
-  // The Ticket that founds the new group, with the donor first in `seats`. Absent members stay as learners, so that the
+  // The JoinToken that founds the new group, with the donor first in `seats`. Absent members stay as learners, so that the
   // group keeps contacting their addresses. It can then bar an old disk that returns there, or admit a blank one.
-  Ticket record;
-  std::vector<Surveyed> founders;  // The nodes that take part, in the order of record.seats.
+  JoinToken record;
+  std::vector<Surveyed> initial_members;  // The nodes that take part, in the order of record.seats.
   // Members that do not answer, or at whose address a node of another group answers. They may still be serving, and
   // must be stopped. If no node knows the members, this lists the silent addresses, with id 0.
   std::vector<raft::Member> absent;
@@ -60,7 +60,7 @@ std::vector<Surveyed> SurveyGroup(Nodes& nodes, std::vector<Address> addresses,
                                   const raft::Membership& group);
 // Returns true if the group needs no recovery: a majority of its newest generation is intact and can elect a leader,
 // and no member has diverged.
-bool CanGoOn(std::span<const Surveyed> nodes, const raft::Membership& group);
+bool CanContinue(std::span<const Surveyed> nodes, const raft::Membership& group);
 // Plans a recovery from the nodes' answers (step 1 above). Returns kInvalidArgument if no node can supply the data.
 Result<RecoveryPlan> PlanRecovery(const RecoveryRequest& request, std::span<const Surveyed> nodes,
                                   Entropy entropy);

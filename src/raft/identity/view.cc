@@ -38,37 +38,38 @@ Status CheckMember(const raft::Member& member) {
   return {};
 }
 
-bool Ticket::Valid() const {
-  const auto named = [this](const Seat& seat) {
-    const raft::Member* const member = membership.Find(seat.node);
-    return member != nullptr && member->incarnation != 0 && membership.HasRole(seat.node);
+bool JoinToken::Valid() const {
+  const auto named = [this](const Reservation& reservation) {
+    const raft::Member* const member = membership.Find(reservation.node);
+    return member != nullptr && member->disk_id != 0 && membership.HasRole(reservation.node);
   };
   // Only the sole member of a group needs no address.
   const auto reachable = [this](const raft::Member& member) {
     return membership.members.size() == 1 || CheckMember(member).ok();
   };
   return IsValid(membership) && membership.cluster_id != 0 && membership.generation != 0 &&
-         membership.shard != 0 && !seats.empty() && std::ranges::all_of(seats, named) &&
+         membership.shard != 0 && !reservations.empty() &&
+         std::ranges::all_of(reservations, named) &&
          std::ranges::all_of(membership.members, reachable) &&
          std::ranges::none_of(commands, &std::vector<std::string>::empty);
 }
 
 bool NodeView::Valid() const { return disk <= Disk::kDamaged && IsValid(membership); }
 
-const Seat* FindSeat(const Ticket& ticket, const NodeView& node) {
-  const auto seat = std::ranges::find_if(ticket.seats, [&node](const Seat& s) {
-    return s.disk == node.self.incarnation && s.address == AddressOf(node.self);
+const Reservation* FindReservation(const JoinToken& token, const NodeView& node) {
+  const auto reservation = std::ranges::find_if(token.reservations, [&node](const Reservation& s) {
+    return s.disk == node.self.disk_id && s.address == AddressOf(node.self);
   });
-  return seat == ticket.seats.end() ? nullptr : &*seat;
+  return reservation == token.reservations.end() ? nullptr : &*reservation;
 }
 
-void AddSeat(const NodeView& node, raft::NodeId id, Entropy entropy, Ticket* ticket) {
-  ticket->seats.push_back(
-      {.node = id, .address = AddressOf(node.self), .disk = node.self.incarnation});
+void AddReservation(const NodeView& node, raft::NodeId id, Entropy entropy, JoinToken* token) {
+  token->reservations.push_back(
+      {.node = id, .address = AddressOf(node.self), .disk = node.self.disk_id});
   raft::Member member = node.self;
   member.id = id;
-  member.incarnation = NewId(entropy);
-  ticket->membership.Put(member);
+  member.disk_id = NewId(entropy);
+  token->membership.Put(member);
 }
 
 // --- Conditions ---
@@ -92,25 +93,25 @@ std::string Condition::ToString() const {
 }
 
 Condition ConditionOf(const NodeView& node) {
-  if (node.barred_by != 0) {
+  if (node.fenced_by != 0) {
     // Advise `kiwi-ctl recover`, because only it can tell whether the newer generation has begun. If so, it suggests
     // `replace`.
-    return {State::kBarred,
+    return {State::kFenced,
             fmt::format("a recovery has ended generation {}, to which this disk belongs",
                         GenerationNumber(node.membership.generation)),
             Advice::kRecover};
   }
   if (node.removed) {
     return {
-        State::kBarred,
+        State::kFenced,
         fmt::format("the cluster has removed this node, or has replaced its disk; unless kiwi-ctl "
                     "status lists {0}, run kiwi-ctl add {1} {0} at a member",
                     AddressOf(node.self).ToString(), node.membership.last_id + 1),
         Advice::kReplace};
   }
-  if (node.disk == Disk::kDamaged) return {State::kBehind, node.damage, Advice::kRecover};
+  if (node.disk == Disk::kDamaged) return {State::kNeedsRecovery, node.damage, Advice::kRecover};
   if (node.diverged) {
-    return {State::kBehind, "the leader lacks entries that this node has as committed",
+    return {State::kNeedsRecovery, "the leader lacks entries that this node has as committed",
             Advice::kRecover};
   }
   if (node.disk == Disk::kEmpty) {

@@ -55,22 +55,22 @@ const raft::Member* FindMember(const raft::Membership& membership, const Address
 // Returns kInvalidArgument unless other nodes could reach a member with this record.
 Status CheckMember(const raft::Member& member);
 
-// One node's place in a Ticket: reserves the member id `node` for the node that has this address and this disk id.
-struct Seat {
+// One node's place in a JoinToken: reserves the member id `node` for the node that has this address and this disk id.
+struct Reservation {
   raft::NodeId node = raft::kNoNode;
   Address address;  // As the node announces it.
   uint64_t disk = 0;
 
   static auto Fields(auto& s) { return std::tie(s.node, s.address, s.disk); }
-  bool operator==(const Seat&) const = default;
+  bool operator==(const Reservation&) const = default;
 };
 
 // A one-time permission for the disks in `seats` to become members of a Raft group; there is no other way to join. A
 // ticket that begins a generation is called a founding record; a leader issues all others. Taking a ticket gives the
 // disk a new id, the one in `membership`, so no ticket works twice.
-struct Ticket {
+struct JoinToken {
   raft::Membership membership;
-  std::vector<Seat> seats;
+  std::vector<Reservation> reservations;
   // The member from which the others get the data. Without one, all begin empty.
   raft::NodeId donor = raft::kNoNode;
   // The name of the donor's file with the group's data (NodeView::staged). If empty, the donor keeps its log and its
@@ -81,22 +81,22 @@ struct Ticket {
   std::vector<std::vector<std::string>> commands;
   raft::LogIndex donor_index = 0;  // Minimum last index of a donor that keeps its log.
 
-  Ticket WithoutCommands() const {
-    return {membership, seats, donor, staged, hash_seed, /*commands=*/{}, donor_index};
+  JoinToken WithoutCommands() const {
+    return {membership, reservations, donor, staged, hash_seed, /*commands=*/{}, donor_index};
   }
   bool Valid() const;
   static auto Fields(auto& t) {
-    return std::tie(t.membership, t.seats, t.donor, t.staged, t.hash_seed, t.commands,
+    return std::tie(t.membership, t.reservations, t.donor, t.staged, t.hash_seed, t.commands,
                     t.donor_index);
   }
-  bool operator==(const Ticket&) const = default;
+  bool operator==(const JoinToken&) const = default;
 };
 
 enum class Disk : uint8_t {
-  kBlank,    // has never been a member
-  kEmpty,    // a member that waits for its group's data, perhaps after damage
-  kIntact,   // has a checkpoint and a log
-  kDamaged,  // cannot be opened
+  kUninitialized,  // has never been a member
+  kEmpty,          // a member that waits for its group's data, perhaps after damage
+  kIntact,         // has a checkpoint and a log
+  kDamaged,        // cannot be opened
 };
 
 // The options that decide how a node founds or joins a group.
@@ -120,10 +120,10 @@ struct Peers {
 struct NodeView {
   raft::Member self;  // The incarnation is the disk id. A blank node gives its configured id.
   Peers peers;
-  Disk disk = Disk::kBlank;
+  Disk disk = Disk::kUninitialized;
   raft::Membership membership;  // Cluster id 0 if the node is blank, or too damaged to know.
   // The newest generation that a recovery has announced in place of this disk's (see Bar), or 0.
-  uint64_t barred_by = 0;
+  uint64_t fenced_by = 0;
   bool removed = false;      // The group has removed this member, or has replaced its disk.
   bool maybe_short = false;  // The log may lack entries that the node has acknowledged.
   bool diverged = false;     // The node keeps committed entries that its leader lacks.
@@ -135,9 +135,9 @@ struct NodeView {
   raft::LogIndex applied_index = 0;
   // The name of a file, in backup format, that can seed a new group (StageOwn). Equal contents have equal names.
   std::string staged;
-  // The Ticket that founded the group, until the group has committed an entry. The founding nodes get it from each
+  // The JoinToken that founded the group, until the group has committed an entry. The founding nodes get it from each
   // other through this field. Includes the commands only for Hello::whole_record.
-  std::optional<Ticket> record;
+  std::optional<JoinToken> record;
   std::optional<Address> caller;  // A member that has recently sent a Hello (IsCaller).
   std::string damage;             // The error of a damaged disk.
   std::string shard;              // An encoded shards::ShardView, or nothing.
@@ -148,14 +148,14 @@ struct NodeView {
   raft::Term users_term = 0;
   raft::LogIndex users_index = 0;
 
-  bool blank() const { return disk == Disk::kBlank; }
-  bool barred() const { return barred_by != 0 || removed; }
+  bool uninitialized() const { return disk == Disk::kUninitialized; }
+  bool fenced() const { return fenced_by != 0 || removed; }
   // Returns true if the node has lost track of its group: it knows no cluster, was removed, or a recovery has replaced
   // the group.
-  bool adrift() const { return membership.cluster_id == 0 || barred(); }
+  bool orphaned() const { return membership.cluster_id == 0 || fenced(); }
   bool Valid() const;
   static auto Fields(auto& v) {
-    return std::tie(v.self, v.peers, v.disk, v.membership, v.barred_by, v.removed, v.maybe_short,
+    return std::tie(v.self, v.peers, v.disk, v.membership, v.fenced_by, v.removed, v.maybe_short,
                     v.diverged, v.distrusted, v.leader, v.last_term, v.last_index, v.applied_index,
                     v.staged, v.record, v.caller, v.damage, v.shard, v.called_as, v.users_term,
                     v.users_index);
@@ -167,10 +167,10 @@ struct NodeView {
 inline bool SameShard(const raft::Membership& a, const raft::Membership& b) {
   return a.cluster_id != 0 && a.cluster_id == b.cluster_id && a.shard == b.shard;
 }
-// Returns the Seat that matches the node's address and disk id, or null.
-const Seat* FindSeat(const Ticket& ticket, const NodeView& node);
+// Returns the Reservation that matches the node's address and disk id, or null.
+const Reservation* FindReservation(const JoinToken& token, const NodeView& node);
 // Adds the node to the ticket's seats and membership as member `id`, with a new disk id.
-void AddSeat(const NodeView& node, raft::NodeId id, Entropy entropy, Ticket* ticket);
+void AddReservation(const NodeView& node, raft::NodeId id, Entropy entropy, JoinToken* token);
 
 // A node's answer to Hello, or the reason why there is none.
 struct Surveyed {
@@ -184,10 +184,10 @@ struct Surveyed {
 // one that applies. Errors, /health and RAFT.STATUS all begin with the state's name.
 enum class State : uint8_t {
   kServing,
-  kWaiting,  // The node lacks something that may arrive by itself.
-  kBlank,    // The node belongs to no group.
-  kBehind,   // The node or its group lacks acknowledged writes.
-  kBarred,   // The node was removed, or a recovery has replaced its group.
+  kWaiting,        // The node lacks something that may arrive by itself.
+  kUninitialized,  // The node belongs to no group.
+  kNeedsRecovery,  // The node or its group lacks acknowledged writes.
+  kFenced,         // The node was removed, or a recovery has replaced its group.
 };
 
 std::string_view NameOf(State state);
@@ -202,7 +202,7 @@ struct Condition {
 
   // Returns "STATE: reason; advice".
   std::string ToString() const;
-  bool Valid() const { return state <= State::kBarred && advice <= Advice::kRecover; }
+  bool Valid() const { return state <= State::kFenced && advice <= Advice::kRecover; }
   static auto Fields(auto& c) { return std::tie(c.state, c.reason, c.advice); }
   bool operator==(const Condition&) const = default;
 };

@@ -33,11 +33,11 @@ Status DurableLog::StoreSealed(const LogBatch& batch, const LogState::Plan& plan
                                LogIndex last) {
   if (!plan.has_new_entries || keys_->current() == storage::kNoKey)
     return Store(batch, plan, first, last);
-  uint64_t incarnation = 0;
-  WithState([&incarnation](const LogState& state) { incarnation = state.incarnation(); });
-  if (batch.incarnation != nullptr) incarnation = *batch.incarnation;
+  uint64_t disk_id = 0;
+  WithState([&disk_id](const LogState& state) { disk_id = state.disk_id(); });
+  if (batch.disk_id != nullptr) disk_id = *batch.disk_id;
   std::vector<Entry> entries = *batch.entries;
-  KIWI_RETURN_IF_ERROR(sealer_.Seal(incarnation, entries));
+  KIWI_RETURN_IF_ERROR(sealer_.Seal(disk_id, entries));
   LogBatch sealed = batch;
   sealed.entries = &entries;
   return Store(sealed, plan, first, last);
@@ -127,20 +127,20 @@ Result<std::vector<Entry>> DurableLog::StoredEntries(LogIndex lo, LogIndex hi,
                                                      uint64_t max_bytes) const {
   LogIndex end = 0;
   LogIndex from_cache = 0;
-  uint64_t incarnation = 0;
+  uint64_t disk_id = 0;
   std::vector<Entry> newest;
   {
     MutexLock lock(mu_);  // Check again: the entries may have been compacted since.
     KIWI_RETURN_IF_ERROR(state_.CheckRead(lo, hi, max_bytes, &end));
     from_cache = std::min(std::max(state_.cached_first(), lo), end);
-    incarnation = state_.incarnation();
+    disk_id = state_.disk_id();
     for (LogIndex index = from_cache; index < end; ++index) newest.push_back(state_.cached(index));
   }
   std::vector<Entry> entries;
   entries.reserve(end - lo);
   KIWI_RETURN_IF_ERROR(ReadStored(lo, from_cache, &entries));
   EntryUnsealer unsealer(keys_.get());
-  for (Entry& entry : entries) KIWI_RETURN_IF_ERROR(unsealer.Unseal(incarnation, &entry));
+  for (Entry& entry : entries) KIWI_RETURN_IF_ERROR(unsealer.Unseal(disk_id, &entry));
   std::move(newest.begin(), newest.end(), std::back_inserter(entries));
   return entries;
 }
@@ -254,7 +254,7 @@ Status DurableLog::Renew(const SnapshotMeta& checkpoint, LogIndex drop_max) {
     renewed.Compact(to);
   KIWI_ASSIGN_OR_RETURN(std::vector<Entry> entries,
                         Entries(renewed.first_index(), renewed.last_index() + 1, kNoLimit));
-  KIWI_RETURN_IF_ERROR(sealer_.Seal(renewed.incarnation(), entries));
+  KIWI_RETURN_IF_ERROR(sealer_.Seal(renewed.disk_id(), entries));
   WriterLock rewriting(rewrite_mu_);
   KIWI_RETURN_IF_ERROR(StoreAnew(renewed, entries, first));
   MutexLock lock(mu_);

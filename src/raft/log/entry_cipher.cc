@@ -19,8 +19,8 @@ constexpr size_t kSealedHeadBytes = 1 + storage::kWrappedKeyBytes + sizeof(uint6
 // The AES-GCM associated data of an entry, which keep it from being moved to another index, term or log.
 class EntryPosition {
  public:
-  EntryPosition(uint64_t incarnation, const Entry& entry, EntryType type)
-      : words_{incarnation, entry.index, entry.term, static_cast<uint64_t>(type)} {}
+  EntryPosition(uint64_t disk_id, const Entry& entry, EntryType type)
+      : words_{disk_id, entry.index, entry.term, static_cast<uint64_t>(type)} {}
   std::string_view view() const {
     return {reinterpret_cast<const char*>(words_.data()), sizeof(words_)};
   }
@@ -39,7 +39,7 @@ Status EntrySealer::RenewDataKey() {
   return {};
 }
 
-Status EntrySealer::Seal(uint64_t incarnation, std::span<Entry> entries) {
+Status EntrySealer::Seal(uint64_t disk_id, std::span<Entry> entries) {
   KIWI_RETURN_IF_ERROR(RenewDataKey());
   if (sealer_ == nullptr) return {};
   for (Entry& entry : entries) {
@@ -48,8 +48,8 @@ Status EntrySealer::Seal(uint64_t incarnation, std::span<Entry> entries) {
     PutFixed(&sealed, entry.type);
     sealed += sealer_->wrapped_key();
     PutFixed(&sealed, sealer_->next_number());
-    KIWI_RETURN_IF_ERROR(sealer_->Seal(EntryPosition(incarnation, entry, entry.type).view(),
-                                       entry.bytes(), &sealed));
+    KIWI_RETURN_IF_ERROR(
+        sealer_->Seal(EntryPosition(disk_id, entry, entry.type).view(), entry.bytes(), &sealed));
     sealed_bytes_ += sealed.size();
     entry.type = kSealedEntry;
     entry.data = std::make_shared<const std::string>(std::move(sealed));
@@ -57,16 +57,16 @@ Status EntrySealer::Seal(uint64_t incarnation, std::span<Entry> entries) {
   return {};
 }
 
-Status EntryUnsealer::Unseal(uint64_t incarnation, Entry* entry) {
+Status EntryUnsealer::Unseal(uint64_t disk_id, Entry* entry) {
   if (entry->type != kSealedEntry) {
     if (keys_.allows_plain()) return {};
     return CorruptLog(fmt::format("entry {} is not encrypted: it was replaced", entry->index));
   }
-  const Status status = UnsealPayload(incarnation, entry);
+  const Status status = UnsealPayload(disk_id, entry);
   return status.ok() ? status : status.WithContext(fmt::format("raft log: entry {}", entry->index));
 }
 
-Status EntryUnsealer::UnsealPayload(uint64_t incarnation, Entry* entry) {
+Status EntryUnsealer::UnsealPayload(uint64_t disk_id, Entry* entry) {
   std::string_view in = entry->bytes();
   if (in.size() < kSealedHeadBytes) return {StatusCode::kCorruption, "it is cut short"};
   const auto type = static_cast<EntryType>(in.front());
@@ -81,7 +81,7 @@ Status EntryUnsealer::UnsealPayload(uint64_t incarnation, Entry* entry) {
   GetFixed(&in, &number);
   std::string plain;
   KIWI_RETURN_IF_ERROR(
-      unsealer_->Unseal(number, EntryPosition(incarnation, *entry, type).view(), in, &plain));
+      unsealer_->Unseal(number, EntryPosition(disk_id, *entry, type).view(), in, &plain));
   entry->type = type;
   entry->data = plain.empty() ? nullptr : std::make_shared<const std::string>(std::move(plain));
   return {};

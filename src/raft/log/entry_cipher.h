@@ -21,7 +21,7 @@ class EntrySealer {
   explicit EntrySealer(const storage::Keyring* keys) : keys_(*keys) {}
 
   // Replaces each entry by its encrypted form. Does nothing if the current master key is "none" (no encryption).
-  Status Seal(uint64_t incarnation, std::span<Entry> entries);
+  Status Seal(uint64_t disk_id, std::span<Entry> entries);
 
  private:
   Status RenewDataKey();
@@ -39,10 +39,10 @@ class EntryUnsealer {
 
   // Replaces a stored entry by its plain form. Returns kConfig if its master key is missing. Returns kCorruption
   // if it was altered, or if it is not encrypted and the keyring lacks "none".
-  Status Unseal(uint64_t incarnation, Entry* entry);
+  Status Unseal(uint64_t disk_id, Entry* entry);
 
  private:
-  Status UnsealPayload(uint64_t incarnation, Entry* entry);
+  Status UnsealPayload(uint64_t disk_id, Entry* entry);
 
   const storage::Keyring& keys_;
   std::string wrapped_key_;  // the data key of unsealer_, in wrapped form

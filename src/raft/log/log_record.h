@@ -41,7 +41,7 @@ inline constexpr std::string_view kBaseKey = "b";
 inline constexpr std::string_view kMembershipKey = "c";
 inline constexpr std::string_view kStateDirKey = "d";
 inline constexpr std::string_view kHardStateKey = "h";
-inline constexpr std::string_view kIncarnationKey = "i";
+inline constexpr std::string_view kDiskIdKey = "i";
 inline constexpr std::string_view kSnapshotKey = "s";
 // All entries lie in [kEntriesBegin, kEntriesEnd).
 inline constexpr std::string_view kEntriesBegin = "e";
@@ -105,7 +105,7 @@ void ForEachRecord(const LogBatch& batch, auto put) {
   }
   if (batch.membership != nullptr) put(kMembershipKey, *batch.membership);
   if (batch.state_dir != nullptr) put(kStateDirKey, *batch.state_dir);
-  if (batch.incarnation != nullptr) put(kIncarnationKey, *batch.incarnation);
+  if (batch.disk_id != nullptr) put(kDiskIdKey, *batch.disk_id);
   if (batch.hard_state != nullptr) put(kHardStateKey, *batch.hard_state);
 }
 

@@ -76,7 +76,7 @@ void LogState::Apply(const LogBatch& batch, const Plan& plan) {
   }
   if (batch.membership != nullptr) membership_ = *batch.membership;
   if (batch.state_dir != nullptr) state_dir_ = *batch.state_dir;
-  if (batch.incarnation != nullptr) incarnation_ = *batch.incarnation;
+  if (batch.disk_id != nullptr) disk_id_ = *batch.disk_id;
   if (batch.hard_state != nullptr) hard_state_ = *batch.hard_state;
   if (!plan.has_new_entries) return;
   if (plan.truncate_from != 0) DropEntries(plan.truncate_from);
@@ -189,7 +189,7 @@ Status LogState::SetRecord(std::string_view key, std::string_view value) {
   if (key == kHardStateKey) return DecodeRecord(key, value, &hard_state_);
   if (key == kSnapshotKey) return DecodeRecord(key, value, &snapshot_);
   if (key == kStateDirKey) return DecodeRecord(key, value, &state_dir_);
-  if (key == kIncarnationKey) return DecodeRecord(key, value, &incarnation_);
+  if (key == kDiskIdKey) return DecodeRecord(key, value, &disk_id_);
   return CorruptLog(fmt::format("there is a record with the unknown key '{}'", key));
 }
 
@@ -203,7 +203,7 @@ Status LogState::AppendStored(Entry entry) {
     return CorruptLog(fmt::format("entry {} has term {}, the one before it {}", entry.index,
                                   entry.term, last_term));
   }
-  if (unsealer_ != nullptr) KIWI_RETURN_IF_ERROR(unsealer_->Unseal(incarnation_, &entry));
+  if (unsealer_ != nullptr) KIWI_RETURN_IF_ERROR(unsealer_->Unseal(disk_id_, &entry));
   AppendOne(entry);
   return {};
 }

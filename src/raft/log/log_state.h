@@ -66,8 +66,8 @@ class LogState {
   // Returns the indexes of membership changes, ascending.
   const std::deque<LogIndex>& conf_changes() const { return conf_changes_; }
   const std::string& state_dir() const { return state_dir_; }
-  uint64_t incarnation() const { return incarnation_; }
-  InitialState initial() const { return {hard_state_, membership_, state_dir_, incarnation_}; }
+  uint64_t disk_id() const { return disk_id_; }
+  InitialState initial() const { return {hard_state_, membership_, state_dir_, disk_id_}; }
 
   // For recovery only.
   // While `unsealer` is set, AppendStored decrypts with it.
@@ -111,7 +111,7 @@ class LogState {
   Membership membership_;
   SnapshotMeta snapshot_;
   std::string state_dir_;
-  uint64_t incarnation_ = 0;
+  uint64_t disk_id_ = 0;
 };
 
 }  // namespace kiwi::raft

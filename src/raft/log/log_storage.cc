@@ -54,7 +54,7 @@ Status LogStorage::RecoverRecords(LogState* state) const {
   if (found) KIWI_RETURN_IF_ERROR(DecodeRecord(kBaseKey, value, &base));
   state->Restore(base.index, base.term);
   for (const std::string_view key :
-       {kMembershipKey, kStateDirKey, kHardStateKey, kIncarnationKey, kSnapshotKey}) {
+       {kMembershipKey, kStateDirKey, kHardStateKey, kDiskIdKey, kSnapshotKey}) {
     KIWI_ASSIGN_OR_RETURN(found, ReadRecord(key, &value));
     if (found) KIWI_RETURN_IF_ERROR(state->SetRecord(key, value));
   }

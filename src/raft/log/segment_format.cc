@@ -290,7 +290,7 @@ std::string StateItems(const LogState& state) {
   put(kSnapshotKey, state.snapshot());
   put(kMembershipKey, initial.membership);
   put(kStateDirKey, initial.state_dir);
-  put(kIncarnationKey, initial.incarnation);
+  put(kDiskIdKey, initial.disk_id);
   put(kHardStateKey, initial.hard_state);
   return items;
 }

@@ -122,7 +122,7 @@ void AppendCommand(uint64_t db, ArgSpan args, std::string* out) {
 void AppendOrigin(const Origin& origin, std::string* out) {
   out->push_back(static_cast<char>(RecordKind::kOrigin));
   PutVarint(out, origin.node);
-  PutFixed(out, origin.incarnation);
+  PutFixed(out, origin.run_id);
   PutVarint(out, origin.sequence);
   PutVarint(out, origin.length);
 }
@@ -198,7 +198,7 @@ bool RecordReader::Next(std::string_view* in) {
     case RecordKind::kTransaction:
       return ReadTransaction(in);
     case RecordKind::kOrigin:
-      return (GetVarint(in, &origin_.node) && GetFixed(in, &origin_.incarnation) &&
+      return (GetVarint(in, &origin_.node) && GetFixed(in, &origin_.run_id) &&
               GetVarint(in, &origin_.sequence) && GetVarint(in, &origin_.length) &&
               origin_.length <= in->size()) ||
              Damaged("origin");

@@ -92,7 +92,7 @@ struct TransactionRecord {
 // by (incarnation, sequence) and answers its clients. Other nodes ignore this record.
 struct Origin {
   uint64_t node = 0;
-  uint64_t incarnation = 0;  // identifies the node's process
+  uint64_t run_id = 0;  // identifies the node's process
   uint64_t sequence = 0;
   uint64_t length = 0;  // bytes of the forwarded records
 };

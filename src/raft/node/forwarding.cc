@@ -24,15 +24,15 @@ constexpr uint64_t kUnnamed = 0;
 constexpr size_t kProposalHeadBytesMax = 4 * kMaxVarint64Bytes + 1 + kTraceIdBytesMax;
 static_assert(kProposalHeadBytesMax <= kProposalOverhead);
 
-void AppendHead(uint64_t incarnation, std::string* out) {
+void AppendHead(uint64_t run_id, std::string* out) {
   out->push_back(static_cast<char>(kFormat));
-  PutFixed(out, incarnation);
+  PutFixed(out, run_id);
 }
 
-bool ReadHead(std::string_view* in, uint64_t* incarnation) {
+bool ReadHead(std::string_view* in, uint64_t* run_id) {
   if (in->empty() || static_cast<uint8_t>(in->front()) != kFormat) return false;
   in->remove_prefix(1);
-  return GetFixed(in, incarnation);
+  return GetFixed(in, run_id);
 }
 
 void AppendRefusal(uint64_t sequence, ProposalError error, std::string* out) {
@@ -57,14 +57,14 @@ bool ReadProposal(std::string_view* in, ForwardedProposal* proposal) {
 
 }  // namespace
 
-std::string EncodeForward(uint64_t incarnation, Term term,
+std::string EncodeForward(uint64_t run_id, Term term,
                           std::span<const SequencedProposal> proposals) {
   size_t bytes = kHeadBytesMax;
   for (const auto& [sequence, proposal] : proposals)
     bytes += kProposalHeadBytesMax + proposal->records().size();
   std::string message;
   message.reserve(bytes);
-  AppendHead(incarnation, &message);
+  AppendHead(run_id, &message);
   PutVarint(&message, term);
   for (const auto& [sequence, proposal] : proposals) {
     PutVarint(&message, sequence);
@@ -80,11 +80,11 @@ std::string EncodeForward(uint64_t incarnation, Term term,
   return message;
 }
 
-ForwardAnswer DecodeForwardAnswer(std::string_view answer, uint64_t incarnation) {
+ForwardAnswer DecodeForwardAnswer(std::string_view answer, uint64_t run_id) {
   uint64_t addressed = 0;
   if (!ReadHead(&answer, &addressed) || addressed == 0) return {.incomplete = true};
   ForwardAnswer decoded;
-  while (addressed == incarnation && !answer.empty() && !decoded.incomplete) {
+  while (addressed == run_id && !answer.empty() && !decoded.incomplete) {
     uint64_t sequence = 0;
     uint8_t code = 0;
     const bool readable = GetVarint(&answer, &sequence) && GetFixed(&answer, &code);
@@ -101,9 +101,9 @@ Result<std::vector<RemoteProposal*>> RemoteProposal::Decode(
     const Check& check) {
   const Status damaged(StatusCode::kCorruption, "malformed forwarded proposals");
   std::string_view message = *shared;
-  uint64_t incarnation = 0;
+  uint64_t run_id = 0;
   Term term = 0;
-  if (!ReadHead(&message, &incarnation) || !GetVarint(&message, &term) || term == 0) return damaged;
+  if (!ReadHead(&message, &run_id) || !GetVarint(&message, &term) || term == 0) return damaged;
   std::vector<std::unique_ptr<RemoteProposal>> read;
   while (!message.empty()) {
     std::unique_ptr<RemoteProposal> proposal(new RemoteProposal);
@@ -124,10 +124,8 @@ Result<std::vector<RemoteProposal*>> RemoteProposal::Decode(
       if (check && proposal->validity_.ok()) proposal->validity_ = check(reader);
     }
     if (!reader.status().ok()) return damaged;
-    proposal->origin_ = {.node = from,
-                         .incarnation = incarnation,
-                         .sequence = head.sequence,
-                         .length = head.records.size()};
+    proposal->origin_ = {
+        .node = from, .run_id = run_id, .sequence = head.sequence, .length = head.records.size()};
     AppendOrigin(proposal->origin_, &proposal->origin_record_);
     proposal->term_ = term;
     proposal->message_ = shared;
@@ -148,9 +146,9 @@ Result<std::vector<RemoteProposal*>> RemoteProposal::Decode(
 
 std::string RemoteProposal::RefusalOf(std::string_view message) {
   std::string answer;
-  uint64_t incarnation = 0;
-  bool readable = ReadHead(&message, &incarnation);
-  AppendHead(readable ? incarnation : 0, &answer);
+  uint64_t run_id = 0;
+  bool readable = ReadHead(&message, &run_id);
+  AppendHead(readable ? run_id : 0, &answer);
   Term term = 0;
   readable = readable && GetVarint(&message, &term);
   while (readable && !message.empty()) {
@@ -179,7 +177,7 @@ void RemoteProposal::Failed(ProposalError error) {
   const std::unique_ptr<RemoteProposal> self(this);
   if (error == ProposalError::kUnknown) return;
   std::string bytes;
-  AppendHead(origin_.incarnation, &bytes);
+  AppendHead(origin_.run_id, &bytes);
   AppendRefusal(origin_.sequence, error, &bytes);
   answer_(origin_.node, std::move(bytes));
 }

@@ -28,12 +28,11 @@ class ForwardedProposals {
   virtual ~ForwardedProposals() = default;
   // Returns the proposal that a kOrigin record of this node names, which the caller must now apply. Returns null if
   // nobody waits for it any more.
-  virtual Proposal* TakeForwarded(uint64_t incarnation, uint64_t sequence) = 0;
+  virtual Proposal* TakeForwarded(uint64_t run_id, uint64_t sequence) = 0;
 };
 
 // Returns the message that forwards `proposals` to the leader of `term`.
-std::string EncodeForward(uint64_t incarnation, Term term,
-                          std::span<const SequencedProposal> proposals);
+std::string EncodeForward(uint64_t run_id, Term term, std::span<const SequencedProposal> proposals);
 
 struct ForwardAnswer {
   struct Refusal {
@@ -45,7 +44,7 @@ struct ForwardAnswer {
 };
 // Decodes the leader's answer to forwarded proposals. Returns no refusals if the answer is addressed to another
 // incarnation, that is, to an earlier process of this node.
-ForwardAnswer DecodeForwardAnswer(std::string_view answer, uint64_t incarnation);
+ForwardAnswer DecodeForwardAnswer(std::string_view answer, uint64_t run_id);
 
 // A follower's proposal on the leader. Release and Failed delete it.
 class RemoteProposal final : public Proposal {

@@ -130,7 +130,7 @@ class Node {
   // --- State ---
   const NodeOptions& options() const { return options_; }
   NodeId id() const { return options_.core.id; }
-  uint64_t incarnation() const { return options_.incarnation; }
+  uint64_t disk_id() const { return options_.disk_id; }
   NodeId leader() const { return driver_.leader(); }
   bool is_leader() const { return leader() == id(); }
   LogIndex applied_index() const { return applied_.index(); }

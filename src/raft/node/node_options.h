@@ -48,7 +48,7 @@ struct NodeOptions {
   // Reads and writes wait this long for a leader. A write whose leader was lost waits twice as long for its outcome.
   int64_t leader_wait_ms = 1500;
   size_t forward_window_bytes = 32 << 20;      // limit on forwarded writes in flight
-  uint64_t incarnation = 0;                    // the log's InitialState::incarnation
+  uint64_t disk_id = 0;                        // the log's InitialState::disk_id
   uint64_t feature_level = kBaseFeatureLevel;  // highest level that the state machine supports
 
   int64_t tick_ns() const { return core.tick_ms * 1'000'000; }

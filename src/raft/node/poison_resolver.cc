@@ -26,7 +26,7 @@ void PoisonResolver::Publish(const PoisonTracker& tracker, bool mark_stored) {
   MutexLock lock(mu_);
   hold_ = tracker.hold();
   report_ = tracker.report();
-  report_.incarnation = options_.incarnation;
+  report_.disk_id = options_.disk_id;
   report_.proof = report_.proof && mark_stored;
   void_index_ = tracker.void_index();
   if (holds_.exchange(hold_.has_value()) && !hold_)

@@ -75,8 +75,8 @@ PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membe
       const auto found = reports.find(id);
       const PoisonReport* report = found == reports.end() ? nullptr : &found->second;
       // Ignore a report from a replaced disk: the member cannot know which records its old disk has finished.
-      if (report != nullptr && id != self && member != nullptr && member->incarnation != 0 &&
-          member->incarnation != report->incarnation) {
+      if (report != nullptr && id != self && member != nullptr && member->disk_id != 0 &&
+          member->disk_id != report->disk_id) {
         report = nullptr;
       }
       const bool ahead =

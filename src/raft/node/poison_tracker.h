@@ -72,7 +72,7 @@ struct Hold {
 
 // A node's state regarding a poison record. A stopped node sends it to all members, which answer with their own.
 struct PoisonReport {
-  uint64_t incarnation = 0;
+  uint64_t disk_id = 0;
   LogIndex applied = 0;
   RecordPosition stuck;
   Term term = 0;
@@ -84,7 +84,7 @@ struct PoisonReport {
   // yet applied the entry at `void_index`, because its snapshot would not get a peer past the poison record.
   PoisonReport WithApplied(LogIndex index, LogIndex void_index) const;
   static auto Fields(auto& r) {
-    return std::tie(r.incarnation, r.applied, r.stuck.index, r.stuck.record, r.term, r.proof,
+    return std::tie(r.disk_id, r.applied, r.stuck.index, r.stuck.record, r.term, r.proof,
                     r.spoiled);
   }
 };

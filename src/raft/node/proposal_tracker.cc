@@ -38,7 +38,7 @@ void ProposalTracker::OnLeaderChanged(Term term, NodeId leader, int64_t now_ns) 
 
 ProposalTracker::Verdict ProposalTracker::OnReceived(const Origin& origin, Term term) {
   if (!leads() || (term != term_ && !KIWI_MUTANT(kForwardOfAnyTerm))) return Verdict::kNotLeader;
-  const std::pair sender(origin.node, KIWI_MUTANT(kIncarnationIgnored) ? 0 : origin.incarnation);
+  const std::pair sender(origin.node, KIWI_MUTANT(kRunIdIgnored) ? 0 : origin.run_id);
   if (highest_received_.size() == kSendersMax && !highest_received_.contains(sender))
     return Verdict::kNotLeader;
   uint64_t& highest = highest_received_[sender];

@@ -26,7 +26,7 @@ void FailAll(const std::vector<Proposal*>& proposals, ProposalError error) {
 Proposer::Proposer(const NodeOptions& options, const Parts& parts)
     : options_(options),
       parts_(parts),
-      incarnation_(Random(options.core.random_seed).Next()),
+      run_id_(Random(options.core.random_seed).Next()),
       tracker_(options.core.id),
       random_(options.core.random_seed) {}
 
@@ -114,8 +114,7 @@ bool Proposer::PrepareToForward() {
     // Encode without releasing mu_, because the applier could otherwise finish and free these proposals.
     const std::vector<SequencedProposal> open = tracker_.ProposalsToResend();
     if (!open.empty() &&
-        !peers_->Forward(tracker_.leader(), EncodeForward(incarnation_, tracker_.term(), open))
-             .ok()) {
+        !peers_->Forward(tracker_.leader(), EncodeForward(run_id_, tracker_.term(), open)).ok()) {
       WaitForLeader();
       return false;
     }
@@ -208,7 +207,7 @@ void Proposer::Forward(const Round& round, Draft draft) {
   const NodeId leader = tracker_.leader();
   const std::vector<SequencedProposal> numbered = tracker_.AssignSequences(draft.proposals);
   std::string message;
-  Copy(round, draft.bytes, [&] { message = EncodeForward(incarnation_, term, numbered); });
+  Copy(round, draft.bytes, [&] { message = EncodeForward(run_id_, term, numbered); });
 
   const bool unchanged =
       tracker_.term() == term && tracker_.leader() == leader && !tracker_.must_resend();
@@ -290,8 +289,8 @@ void Proposer::OnSnapshotAccepted(LogIndex index) {
   Settle(outcomes);
 }
 
-Proposal* Proposer::TakeForwarded(uint64_t incarnation, uint64_t sequence) {
-  if (incarnation != incarnation_) return nullptr;
+Proposal* Proposer::TakeForwarded(uint64_t run_id, uint64_t sequence) {
+  if (run_id != run_id_) return nullptr;
   MutexLock lock(mu_);
   leader_disk_failed_since_ns_.reset();
   return tracker_.OnApplying(sequence);
@@ -370,7 +369,7 @@ void Proposer::OnForward(NodeId from, std::string message) {
 }
 
 void Proposer::OnForwardAnswer(std::string_view answer) {
-  const ForwardAnswer decoded = DecodeForwardAnswer(answer, incarnation_);
+  const ForwardAnswer decoded = DecodeForwardAnswer(answer, run_id_);
   MutexLock lock(mu_);
   ProposalTracker::Outcomes outcomes;
   for (const auto& [sequence, error] : decoded.refusals) {

@@ -125,7 +125,7 @@ class Proposer final : public ForwardedProposals {
   void OnSnapshotAccepted(LogIndex index) KIWI_EXCLUDES(mu_);
 
   // --- For the applier ---
-  Proposal* TakeForwarded(uint64_t incarnation, uint64_t sequence) override KIWI_EXCLUDES(mu_);
+  Proposal* TakeForwarded(uint64_t run_id, uint64_t sequence) override KIWI_EXCLUDES(mu_);
   void OnApplied(Term term) KIWI_EXCLUDES(mu_);
   void OnSnapshotInstalled(Term term) KIWI_EXCLUDES(mu_);
 
@@ -170,7 +170,7 @@ class Proposer final : public ForwardedProposals {
 
   const NodeOptions& options_;
   const Parts parts_;
-  const uint64_t incarnation_;  // Random id of this process; unrelated to Member::incarnation.
+  const uint64_t run_id_;  // Random id of this process; unrelated to Member::disk_id.
   Peers* peers_ = nullptr;
   ProposalQueue queue_;
   std::atomic<std::optional<ProposalError>> refusal_{std::nullopt};

@@ -447,7 +447,7 @@ bool RaftDriver::ApplyConfChange(const Entry& entry) {
   const bool removed = membership_.HasRole(core_->id()) && !next->HasRole(core_->id());
   const bool replaces_disk = std::ranges::any_of(membership_.members, [&next](const Member& old) {
     const Member* const now = next->Find(old.id);
-    return now != nullptr && now->incarnation != old.incarnation;
+    return now != nullptr && now->disk_id != old.disk_id;
   });
   SetMembership(*next);
   // A member has a new disk. Close its old connection now, or the core would credit the old disk's acknowledgements to

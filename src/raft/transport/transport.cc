@@ -46,19 +46,19 @@ enum class QueueUse : uint8_t { kMessages = 0, kRequests = 1, kReplies = 2 };
 class Peer {
  public:
   Peer(PeerAddress a, std::shared_ptr<PeerCounters> c)
-      : address(std::move(a)), counters(std::move(c)), incarnation(address.incarnation) {}
+      : address(std::move(a)), counters(std::move(c)), disk_id(address.disk_id) {}
 
-  const PeerAddress address;                     // address.incarnation may be outdated
+  const PeerAddress address;                     // address.disk_id may be outdated
   const std::shared_ptr<PeerCounters> counters;  // kept when the address changes
 
   // --- any thread ---
   bool At(PeerAddress a) const {
-    a.incarnation = address.incarnation;
+    a.disk_id = address.disk_id;
     return a == address;
   }
   // Returns true if `log` is the incarnation (disk id) that the cluster expects of this peer, or if it expects none.
   bool Accepts(uint64_t log) const {
-    const uint64_t known = incarnation.load(std::memory_order_acquire);
+    const uint64_t known = disk_id.load(std::memory_order_acquire);
     return known == 0 || known == log;
   }
 
@@ -75,7 +75,7 @@ class Peer {
     MutexLock lock(mu_);
     if (queues_[static_cast<size_t>(use)] == queue) queues_[static_cast<size_t>(use)].reset();
   }
-  std::atomic<uint64_t> incarnation;     // from the last SetPeers; 0: any
+  std::atomic<uint64_t> disk_id;         // from the last SetPeers; 0: any
   std::atomic<bool> unreachable{false};  // OnUnreachable is due
   std::atomic<BreakerState> breaker{BreakerState::kClosed};
 
@@ -343,7 +343,7 @@ void Transport::Impl::SetPeers(const std::vector<PeerAddress>& peers, NodeId las
       if (address.id == options_.self || address.id == kNoNode) continue;
       const auto it = peers_.find(address.id);
       if (it != peers_.end() && it->second->At(address)) {
-        it->second->incarnation.store(address.incarnation, std::memory_order_release);
+        it->second->disk_id.store(address.disk_id, std::memory_order_release);
         table[address.id] = it->second;
         continue;
       }
@@ -568,7 +568,7 @@ void Transport::Impl::ReconcilePeers() {
                          Status(StatusCode::kAborted,
                                 "the peer's address changed, or it was removed from the cluster"));
     } else if (record.link->established() &&
-               !record.peer->Accepts(record.link->identity().incarnation)) {
+               !record.peer->Accepts(record.link->identity().disk_id)) {
       record.link->Close(
           LinkError::kReset,
           Status(StatusCode::kAborted, "the cluster has recorded a new log for the peer"));
@@ -661,7 +661,7 @@ void Transport::Impl::DeliverHeld(Record& record, Incoming&& incoming) {
 void Transport::Impl::OnLinkMessage(Link& link, Message&& message) {
   // Drop messages from a peer's disk that the cluster has just replaced. Its link closes only in the next iteration.
   const std::shared_ptr<Peer>& peer = RecordOf(link).peer;
-  if (peer != nullptr && !peer->Accepts(link.identity().incarnation)) return;
+  if (peer != nullptr && !peer->Accepts(link.identity().disk_id)) return;
   if (!faults_.active() && held_count_ == 0) {
     handler_->OnMessage(std::move(message));
     return;
@@ -1043,8 +1043,8 @@ PeerIdentity Transport::Impl::Introduce(const Link& link) {
   return {.cluster_id = own.cluster_id,
           .generation = own.generation,
           .id = options_.self,
-          .incarnation = options_.incarnation,
-          .knows = peer != nullptr ? peer->incarnation.load(std::memory_order_acquire) : 0,
+          .disk_id = options_.disk_id,
+          .knows = peer != nullptr ? peer->disk_id.load(std::memory_order_acquire) : 0,
           .membership = membership_.load(std::memory_order_acquire),
           .host = options_.announced_host,
           .port = options_.announced_port};
@@ -1069,8 +1069,7 @@ Status Transport::Impl::OnIntroduced(Link& link, const PeerIdentity& peer) {
 Status Transport::Impl::CheckNotCopy(const PeerIdentity& peer) const {
   for (const auto& [link, record] : links_) {
     const PeerIdentity& running = link->identity();
-    if (!link->established() || running.id != peer.id || running.incarnation != peer.incarnation)
-      continue;
+    if (!link->established() || running.id != peer.id || running.disk_id != peer.disk_id) continue;
     if (running.host == peer.host && running.port == peer.port) continue;
     return Deny(Named(peer.id) + " is still running at " + running.host + ":" +
                 std::to_string(running.port) + ", so the node at " + peer.host + ":" +
@@ -1084,7 +1083,7 @@ Status Transport::Impl::CheckMember(Link& link, const PeerIdentity& peer) {
   handler_->OnPeerIdentity(peer);
   // The peer expects another incarnation of this node, so their data come from different histories of the cluster.
   // Neither can tell which is current, so refuse without telling the peer that it was removed.
-  if (peer.knows != 0 && peer.knows != options_.incarnation) {
+  if (peer.knows != 0 && peer.knows != options_.disk_id) {
     return Deny(Named(peer.id) + " expects another log of node " + std::to_string(options_.self));
   }
   const std::shared_ptr<Peer> known = FindPeer(peer.id);
@@ -1093,7 +1092,7 @@ Status Transport::Impl::CheckMember(Link& link, const PeerIdentity& peer) {
     return Deny(Named(peer.id) + " was removed from this cluster");
   }
   if (known == nullptr) return Deny(Named(peer.id) + " is not a member known to this node");
-  if (!known->Accepts(peer.incarnation)) {
+  if (!known->Accepts(peer.disk_id)) {
     link.SetRefusal(Refusal::kNoMember);
     return Deny("the cluster expects another log of " + Named(peer.id));
   }

@@ -42,7 +42,7 @@ struct PeerAddress {
   NodeId id = kNoNode;
   std::string host;  // a numeric address or a name
   int port = 0;
-  uint64_t incarnation = 0;  // expected id of its log; other ids are refused. 0: any
+  uint64_t disk_id = 0;  // expected id of its log; other ids are refused. 0: any
   // Alternative address, tried in turn with the first one while the peer is unreachable. Port 0:
   // none.
   std::string other_host = {};
@@ -55,15 +55,15 @@ struct PeerIdentity {
   uint64_t cluster_id = 0;
   uint64_t generation = 0;
   NodeId id = kNoNode;
-  uint64_t incarnation = 0;  // id of its log
-  uint64_t knows = 0;        // incarnation that it expects of the other side; 0: any
-  LogIndex membership = 0;   // index of the newest membership change that it has applied
-  std::string host;          // address for other nodes
+  uint64_t disk_id = 0;     // id of its log
+  uint64_t knows = 0;       // incarnation that it expects of the other side; 0: any
+  LogIndex membership = 0;  // index of the newest membership change that it has applied
+  std::string host;         // address for other nodes
   int port = 0;
 
   bool Valid() const { return id != kNoNode && host.size() <= 255 && port >= 0 && port <= 65535; }
   static auto Fields(auto& p) {
-    return std::tie(p.cluster_id, p.generation, p.id, p.incarnation, p.knows, p.membership, p.host,
+    return std::tie(p.cluster_id, p.generation, p.id, p.disk_id, p.knows, p.membership, p.host,
                     p.port);
   }
   bool operator==(const PeerIdentity&) const = default;
@@ -82,7 +82,7 @@ inline constexpr size_t kMessageBytesMax = kEntryBytesMax + (64 << 10);
 
 struct TransportOptions {
   NodeId self = kNoNode;
-  uint64_t incarnation = 0;    // of this node's log
+  uint64_t disk_id = 0;        // of this node's log
   std::string announced_host;  // address of this node for other nodes
   int announced_port = 0;
   // The cluster's secrets (raft.secret). Anyone who knows one can speak as any node. This node connects with the first

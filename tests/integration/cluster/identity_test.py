@@ -110,7 +110,7 @@ def test_a_clone_takes_the_configured_password(start_node, tmp_path):
         assert isinstance(read(node, "stolen"), RespError)
 
 
-def test_replace_bars_the_disk_of_a_dead_member(cluster):
+def test_replace_fences_the_disk_of_a_dead_member(cluster):
     dead = cluster.followers()[0]
     dead.kill()
     replace(cluster, dead.id)
@@ -130,7 +130,7 @@ def test_replace_gives_a_running_member_a_new_disk(cluster, leads):
     wait_equal(cluster.servers)
 
 
-def test_replace_moves_a_member_to_a_blank_node(cluster):
+def test_replace_moves_a_member_to_an_uninitialized_node(cluster):
     old, new = cluster.followers()[0], cluster.new_node().start(wait=False)
     wait_state(new, "blank")
     replace(cluster, old.id, address(new))
@@ -186,7 +186,7 @@ def test_a_copy_of_a_member_does_not_displace_it(cluster):
     assert leader.members("address")[original.id] == address(original)
 
 
-def blank(cluster, node):
+def uninitialized(cluster, node):
     for other in cluster.servers:
         other.kill()
     shutil.rmtree(node.folder)
@@ -201,7 +201,7 @@ def waiting(cluster, node):
     node.start(wait=False)
 
 
-def behind(cluster, node):
+def needs_recovery(cluster, node):
     """The node has lost its log, and has no peer to repair it from."""
     for other in cluster.followers():
         ok(cluster.leader().command("RAFT.NODE", "REMOVE", other.id))
@@ -210,18 +210,18 @@ def behind(cluster, node):
     node.start(wait=False)
 
 
-def barred(cluster, node):
+def fenced(cluster, node):
     ok(cluster.leader().command("RAFT.NODE", "REMOVE", node.id))
 
 
-@pytest.mark.parametrize("cause", [blank, waiting, behind, barred])
+@pytest.mark.parametrize("cause", [uninitialized, waiting, needs_recovery, fenced])
 def test_each_state_has_one_name_everywhere(start_cluster, cause):
     cluster, state = start_cluster(STEADY | {"fault.enabled": "yes"}, metrics=True), cause.__name__
-    node = cluster.leader() if cause is behind else cluster.followers()[0]
+    node = cluster.leader() if cause is needs_recovery else cluster.followers()[0]
     assert "generation 1," in succeeded(ctl("status", node=node))
     assert list(scrape(node.metrics_port)["kiwi_raft_generation"].samples.values()) == [1]
     cause(cluster, node)
-    wait_state(node, state, "kiwi-ctl" if cause is not blank else "does not answer")
+    wait_state(node, state, "kiwi-ctl" if cause is not uninitialized else "does not answer")
     assert node.command("GET", "key").startswith(f"LOADING {state}: ")
     code, text = health(node)
     assert code == 503 and text.startswith(f"{state}: ")

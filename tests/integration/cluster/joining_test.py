@@ -161,7 +161,7 @@ def test_an_added_node_joins_when_it_is_called():
     assert node.status()["node_id"] == 7
 
 
-def test_kiwi_ctl_joins_a_blank_node():
+def test_kiwi_ctl_joins_an_uninitialized_node():
     first, node = lone(), Server({"raft.port": free_port()}).start(wait=False)
     succeeded(ctl("join", f"127.0.0.1:{first.raft_port}", node=node))
     wait_until("it votes", lambda: first.members().get(2) == "voter")

@@ -99,7 +99,7 @@ def test_a_restore_outranks_generations_that_it_knows_nothing_of(cluster, tmp_pa
     ok(wiped[0].command("SET", "key", 1))
 
 
-def test_a_restore_at_new_addresses_bars_the_original(cluster, tmp_path):
+def test_a_restore_at_new_addresses_fences_the_original(cluster, tmp_path):
     backup = back_up(cluster, tmp_path)
     for server in cluster.servers:
         server.stop()

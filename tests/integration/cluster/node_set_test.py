@@ -90,7 +90,7 @@ def test_a_set_grows_shrinks_and_reuses_old_disks(tmp_path):
     nodes.check(5)
 
 
-def test_founders_without_disks_form_no_second_cluster(tmp_path):
+def test_initial_members_without_disks_form_no_second_cluster(tmp_path):
     nodes = NodeSet(tmp_path, 4)
     nodes.create(0, 1, 2, 3)
     nodes.settle(4)

@@ -171,7 +171,7 @@ def address(node):
     return f"{node.args['raft.bind']}:{node.raft_port}"
 
 
-def founder(args=None):
+def initial_member(args=None):
     node = machine(1, {"raft.bootstrap": "yes"} | (args or {})).start()
     ok(node.command("SET", "key", "kept"))
     return node
@@ -183,13 +183,13 @@ def wait_member(node):
 
 
 def test_a_client_certificate_without_the_secret_opens_nothing():
-    node = founder()
+    node = initial_member()
     result = ctl("--timeout", 1, *certificates.client().cli_args(), "recover", address(node))
     assert "another raft.secret" in refusal(result)
 
 
-def test_unknown_hosts_join_and_a_wiped_founder_rejoins():
-    first = founder()
+def test_unknown_hosts_join_and_a_wiped_initial_member_rejoins():
+    first = initial_member()
     joined = machine(2, {"raft.join": address(first)}).start(wait=False)
     wait_member(joined)
     added = machine(3).start(wait=False)
@@ -201,7 +201,7 @@ def test_unknown_hosts_join_and_a_wiped_founder_rejoins():
 
 
 def test_a_removed_host_joins_again_with_its_certificate():
-    first = founder()
+    first = initial_member()
     node = machine(2, {"raft.join": address(first)}).start(wait=False)
     wait_member(node)
     succeeded(ctl("remove", "--yes", 2, node=first))
@@ -214,11 +214,11 @@ def test_a_removed_host_joins_again_with_its_certificate():
                                           ({"tls.node-names": "localhost.example"}, "may still run"),
                                           ({"raft.secret": "another"}, "may still run")])
 def test_a_restore_elsewhere_notices_the_running_original(tmp_path, args, reason):
-    succeeded(ctl("backup", tmp_path / "backup", node=founder(args)))
-    blank = machine(2).start(wait=False)
-    wait_state(blank, "blank")
-    certificate = certificates.authority().issue("operator", [blank.args["raft.bind"]])
-    words = ["recover", "--yes", "--from", tmp_path / "backup", address(blank)]
+    succeeded(ctl("backup", tmp_path / "backup", node=initial_member(args)))
+    uninitialized = machine(2).start(wait=False)
+    wait_state(uninitialized, "blank")
+    certificate = certificates.authority().issue("operator", [uninitialized.args["raft.bind"]])
+    words = ["recover", "--yes", "--from", tmp_path / "backup", address(uninitialized)]
     assert reason in refusal(ctl(*certificate.cli_args(), *words, env={"KIWI_RAFT_SECRET": SECRET}))
 
 

@@ -142,7 +142,7 @@ def test_a_cluster_begins_with_all_its_members():
 
 
 @pytest.mark.parametrize("others_run", [True, False])
-def test_the_emptied_first_node_of_a_grown_cluster_founds_no_other(others_run):
+def test_the_emptied_first_node_of_a_grown_cluster_bootstraps_no_other(others_run):
     """The first node has no list of peers."""
     cluster = Cluster(STEADY, size=0)
     first = cluster.nodes[1] = cluster.new_node(1)

@@ -50,17 +50,17 @@ def test_the_zone_is_reported(start_node):
 
 def test_the_largest_client_is_evicted(start_node):
     node = start_node({"maxmemory-clients": "3mb"})
-    small, large, spared = node.client(), node.client(), node.client()
-    ok(spared.command("CLIENT", "NO-EVICT", "ON"))
-    small_id, spared_id = small.command("CLIENT", "ID"), spared.command("CLIENT", "ID")
-    for client, count in ((spared, 100), (small, 1)):
+    small, large, exempt = node.client(), node.client(), node.client()
+    ok(exempt.command("CLIENT", "NO-EVICT", "ON"))
+    small_id, exempt_id = small.command("CLIENT", "ID"), exempt.command("CLIENT", "ID")
+    for client, count in ((exempt, 100), (small, 1)):
         client.pipeline([("MULTI",)] + [("SET", "key", "x" * 50_000)] * count)
     try:
         large.pipeline([("MULTI",)] + [("SET", "key", "x" * 50_000)] * 80)
     except ConnectionError:
         pass  # The eviction may come before the last reply.
     wait_until("a client is evicted", lambda: info(node, "stats")["evicted_clients"] == "1")
-    assert node.command("CLIENT", "LIST", "ID", small_id, spared_id).count(b"\n") == 2
+    assert node.command("CLIENT", "LIST", "ID", small_id, exempt_id).count(b"\n") == 2
 
 
 def test_the_input_of_a_blocked_client_counts_for_eviction(start_node):

@@ -115,7 +115,7 @@ def test_an_operator_must_recover_when_all_machines_crash(cluster):
 
 @pytest.mark.parametrize("compacted", [False, True])
 @pytest.mark.slow
-def test_a_node_with_writes_that_a_recovery_lost_is_barred(cluster, compacted):
+def test_a_node_with_writes_that_a_recovery_lost_is_fenced(cluster, compacted):
     """Two machines lose acknowledged writes and are recovered. The third keeps them until it is replaced."""
     keeper, *others = cluster.servers
     keeper.stop()

@@ -32,7 +32,7 @@ def behind(server):
     return await_state(server.start(wait=False), "behind")
 
 
-def test_a_node_without_its_log_folder_is_behind(tmp_path):
+def test_a_node_without_its_log_folder_needs_recovery(tmp_path):
     """It serves nothing until the folder is back, or the operator recovers it."""
     log, away = tmp_path / "log", tmp_path / "away"
     server = Server({"raft.log-dir": log})

@@ -146,7 +146,7 @@ def test_existing_data_are_encrypted_only_with_consent(tmp_path, start_node, eng
 
 
 @pytest.mark.parametrize("at_first", [True, False])
-def test_the_founding_record_shows_no_password_hash(tmp_path, start_node, at_first):
+def test_the_bootstrap_record_shows_no_password_hash(tmp_path, start_node, at_first):
     node = start_node(keyed(tmp_path, NEW) if at_first else {})
     (tmp_path / "password").write_text("new\n")
     recover([node], "--set-password-file", tmp_path / "password")

@@ -282,7 +282,7 @@ def test_a_full_leader_hands_over(cluster):
     wait_equal(cluster.servers)
 
 
-def test_a_full_follower_stops_a_recovery_before_anything_is_barred(cluster, tmp_path):
+def test_a_full_follower_stops_a_recovery_before_anything_is_fenced(cluster, tmp_path):
     node, source = cluster.nodes[3], ("--from", tmp_path / "backup")
     leader = lead(cluster, node, False)
     succeeded(ctl("backup", source[1], node=leader))

@@ -244,7 +244,7 @@ def test_a_log_folder_that_is_not_mounted_is_no_damage(start_cluster, tmp_path):
     assert not (node.folder / "quarantine").exists()
 
 
-def test_a_member_with_a_wiped_log_folder_is_behind_until_it_is_replaced(tmp_path):
+def test_a_member_with_a_wiped_log_folder_needs_recovery_until_it_is_replaced(tmp_path):
     cluster = Cluster(OPTIONS)
     for node in cluster.servers:
         node.args["raft.log-dir"] = tmp_path / f"log{node.id}"
@@ -300,23 +300,23 @@ def test_the_last_node_continues_from_its_quarantine(start_cluster, tmp_path):
     wait_until("a new member has the data", lambda: joiner.ask("GET", "saved") == b"1")
 
 
-def test_a_damaged_founder_does_not_take_itself_for_a_single_node(chance):
+def test_a_damaged_initial_member_does_not_take_itself_for_a_single_node(chance):
     """All checkpoints are from the time when the first node was alone. It is also killed during its repair."""
     cluster = start_members(3, OPTIONS, joined=True)
-    founder, other, _ = cluster.servers
+    initial_member, other, _ = cluster.servers
     data = Data(chance)
-    data.write(founder, "key", 5)
+    data.write(initial_member, "key", 5)
     wait_until("the log summary names the others", lambda: (
-        (founder.folder / "log-summary").read_bytes().count(b"127.0.0.1") == 6))
-    founder.kill()
-    segments(founder.folder)[-1].unlink()
+        (initial_member.folder / "log-summary").read_bytes().count(b"127.0.0.1") == 6))
+    initial_member.kill()
+    segments(initial_member.folder)[-1].unlink()
     data.write(other, "later", 1)
     for step in ("found damage", "snapshot installed"):
-        founder.start(wait=False)
-        wait_until(step, lambda: founder.check_alive() and step in founder.log.read_text(), pause=0.001)
-        founder.kill()
-    data.check(founder.start())
-    wait_healed(founder)
+        initial_member.start(wait=False)
+        wait_until(step, lambda: initial_member.check_alive() and step in initial_member.log.read_text(), pause=0.001)
+        initial_member.kill()
+    data.check(initial_member.start())
+    wait_healed(initial_member)
     wait_equal(cluster.servers)
 
 

@@ -89,7 +89,7 @@ def test_a_cluster_that_has_lost_all_disks_keeps_its_id(start_cluster, file):
     assert all(is_restored(server) and server.status()["cluster_id"] == cluster_id for server in cluster.servers)
 
 
-def test_a_node_that_founded_a_new_cluster_restores_a_backup_of_the_old(node, file):
+def test_a_node_that_bootstrapped_a_new_cluster_restores_a_backup_of_the_old(node, file):
     ok(node.command("ACL", "SETUSER", "app", "on"))
     back_up(node, file)
     wipe_all([node])
@@ -98,7 +98,7 @@ def test_a_node_that_founded_a_new_cluster_restores_a_backup_of_the_old(node, fi
     assert is_restored(node) and b"app" in node.command("ACL", "USERS")
 
 
-def test_a_bad_source_or_key_bars_nothing(start_node, file, tmp_path):
+def test_a_bad_source_or_key_fences_nothing(start_node, file, tmp_path):
     old, new = new_key(), new_key()
     keys = write_keys(tmp_path / "keys", old)
     node = start_node({KEY_FILE: keys})
@@ -122,12 +122,12 @@ def test_an_interrupted_recovery_can_be_repeated(cluster, file, moment):
     back_up(cluster.leader(), file)
     plan = re.search(r"--plan (\w+)", refusal(try_recover(cluster.servers, "--from", file)))[1]
     args = ("--from", file, "--generation", 1, "--plan", plan)
-    tickets = sum(server.log.read_text().count(moment) for server in cluster.servers)
+    tokens = sum(server.log.read_text().count(moment) for server in cluster.servers)
 
     def reached():
         if moment == "a disk is barred":
             return any(server.status().get("state") == "barred" for server in cluster.servers)
-        return sum(server.log.read_text().count(moment) for server in cluster.servers) > tickets
+        return sum(server.log.read_text().count(moment) for server in cluster.servers) > tokens
     with subprocess.Popen(ctl_command(*on_raft_ports(cluster.servers, "recover", *args)[0])) as process:
         wait_until(moment, lambda: reached() or process.poll() is not None, PROCESS_SECONDS, 0.002)
         process.kill()

@@ -23,7 +23,7 @@ def cluster(start_cluster):
     return start_cluster(FAULTS | STEADY)
 
 
-def start_blank(server):
+def start_uninitialized(server):
     await_state(server.start(wait=False), "blank")
     return server
 
@@ -53,7 +53,7 @@ def test_kiwi_ctl_changes_the_membership(cluster):
     """join, add, promote and remove work through any node."""
     follower = cluster.followers()[0]
     assert follower.ask("SET", "a", "b") == "OK"
-    new = start_blank(cluster.new_node(4))
+    new = start_uninitialized(cluster.new_node(4))
     succeeded(ctl("join", f"127.0.0.1:{follower.raft_port}", node=new))
     wait_until("node 4 votes", lambda: follower.members().get(4) == "voter")
     wait_until("node 4 serves", lambda: new.ask("GET", "a") == b"b")
@@ -78,7 +78,7 @@ def test_a_join_survives_a_change_of_leader(cluster):
     for i in range(20):
         assert leader.ask("SET", f"key{i}", value) == "OK"
     assert leader.ask("CONFIG", "SET", "raft.snapshot-bytes-per-second", "64kb") == "OK"  # half a minute
-    new = start_blank(cluster.new_node(4))
+    new = start_uninitialized(cluster.new_node(4))
     succeeded(ctl("join", f"127.0.0.1:{leader.raft_port}", node=new))
     wait_until("a snapshot comes", lambda: "receiving a snapshot" in new.log_tail(100))
     assert leader.status()["first_index"] > 1
@@ -309,7 +309,7 @@ def test_a_cluster_works_behind_address_translation():
 
 
 @pytest.mark.slow
-def test_an_added_node_joins_only_if_it_is_blank(cluster):
+def test_an_added_node_joins_only_if_it_is_uninitialized(cluster):
     """`add` is enough: the node learns of it at once, or when it starts."""
     leader = cluster.leader()
     assert leader.ask("SET", "a", "b") == "OK"
@@ -341,7 +341,7 @@ def test_a_single_node_grows():
     first.args["raft.port"] = ports[0]
     first.start()
     for server in later:
-        start_blank(server)
+        start_uninitialized(server)
         succeeded(ctl("join", f"127.0.0.1:{ports[0]}", node=server))
     wait_until("all vote",
                lambda: list(first.members().values()).count("learner") == 0 and len(first.members()) == 3, 60)
@@ -359,7 +359,7 @@ def test_spares_wait_for_a_vote(start_cluster):
     cluster = start_cluster({**FAULTS, **STEADY, "raft.replication-factor": "3"})
     leader = cluster.leader()
     assert leader.ask("SET", "a", "b") == "OK"
-    spare = start_blank(cluster.new_node(4))
+    spare = start_uninitialized(cluster.new_node(4))
     succeeded(ctl("join", f"127.0.0.1:{leader.raft_port}", node=spare))
     wait_until("it has all", lambda: spare.status().get("applied_index") == leader.status()["last_index"])
     time.sleep(0.5)  # The leader checks its learners several times.

@@ -4,7 +4,7 @@ import pytest
 from testing.cluster import create
 from testing.resp import as_dict, ok
 from testing.server import FAULTS
-from testing.shards import SLOTS, raft_address, shard_status, slot_counts, start_blank
+from testing.shards import SLOTS, raft_address, shard_status, slot_counts, start_uninitialized
 from testing.wait import wait_until
 
 QUICK = {"shard.rest-ms": 100, "shard.ill-after-ms": 500, "shard.replace-after-ms": 1000}
@@ -23,7 +23,7 @@ def members(shards):
 
 def add_spare(shards, args=None):
     spare = shards.new_cluster(1, args).servers[0]
-    ok(shards.admin("SHARD", "SPARE", "ADD", *start_blank([spare])))
+    ok(shards.admin("SHARD", "SPARE", "ADD", *start_uninitialized([spare])))
     return spare
 
 

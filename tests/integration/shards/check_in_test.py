@@ -14,7 +14,7 @@ from testing.disk_damage import segments
 from testing.exposition import get
 from testing.keys import KEY_FILE, new_key, write_keys
 from testing.resp import error_of, ok
-from testing.shards import SLOTS, Shards, await_state, key_slot, raft_address, shard_status, start_blank
+from testing.shards import SLOTS, Shards, await_state, key_slot, raft_address, shard_status, start_uninitialized
 from testing.wait import wait_until
 
 
@@ -210,7 +210,7 @@ def test_stale_follower_does_not_answer_for_its_shard(start_shards):
     assert "shard 2 must answer" in refusal(try_recover([one, stale], "--shard", 1, "--empty", "--yes"))
 
 
-def test_blank_shard_is_not_recovered_as_another_cluster(start_shards):
+def test_uninitialized_shard_is_not_recovered_as_another_cluster(start_shards):
     one, two = start_shards().servers
     two.kill()
     await_state(restart(one), "blank")
@@ -281,7 +281,7 @@ def test_plan_names_the_losses_in_slots_that_the_backup_lacks(start_shards, tmp_
 
 
 @pytest.mark.parametrize("from_file", [False, True])
-def test_older_users_of_another_shard_replace_none_that_damage_has_spared(start_shards, tmp_path, from_file):
+def test_older_users_of_another_shard_replace_none_that_survived_damage(start_shards, tmp_path, from_file):
     shards = start_shards()
     one, two = shards.servers
     ok(one.command("ACL", "SETUSER", "leaver", "on", ">secret", "+@all"))
@@ -353,15 +353,15 @@ def test_first_shard_with_damaged_logs_is_not_recovered_without_the_second(start
     assert shards.clusters[0].leader().command("GET", key) == f"MOVED {key_slot(key)} 127.0.0.1:{two.port}"
 
 
-def test_blank_node_takes_its_ticket_with_the_present_key(start_shards, tmp_path):
+def test_uninitialized_node_takes_its_join_token_with_the_present_key(start_shards, tmp_path):
     keys = write_keys(tmp_path / "keys", new_key())
     shards = start_shards(shards=1, args={KEY_FILE: keys})
-    blank = shards.new_cluster().servers[0]
-    start_blank([blank])
+    uninitialized = shards.new_cluster().servers[0]
+    start_uninitialized([uninitialized])
     write_keys(keys, new_key())
     succeeded(ctl("rotate-key", node=shards.leader(0)))
-    assert shards.leader(0).command("SHARD", "ADD", raft_address(blank)) == 2
-    wait_until("it serves", lambda: blank.ask("DBSIZE") == 0)
+    assert shards.leader(0).command("SHARD", "ADD", raft_address(uninitialized)) == 2
+    wait_until("it serves", lambda: uninitialized.ask("DBSIZE") == 0)
 
 
 def test_new_password_ends_the_connections_to_all_shards(start_shards, tmp_path):
@@ -452,7 +452,7 @@ def test_first_shard_that_waits_confirms_no_third_one(start_shards):
     three.wait_ready()
 
 
-def test_deleted_user_gets_nothing_from_a_shard_that_is_behind(start_shards, tmp_path):
+def test_deleted_user_gets_nothing_from_a_shard_that_needs_recovery(start_shards, tmp_path):
     shards = start_shards()
     one, two = shards.servers
     ok(one.command("ACL", "SETUSER", "leaver", "on", ">secret", "+@all", "~*", "&*"))
@@ -528,7 +528,7 @@ def test_plan_of_a_restore_names_the_slots_that_it_leaves(start_shards, tmp_path
 
 
 @pytest.mark.parametrize("index", [0, 1])
-def test_wiped_shard_is_blank_and_never_a_second_owner(start_shards, index):
+def test_wiped_shard_is_uninitialized_and_never_a_second_owner(start_shards, index):
     shards = start_shards()
     wiped, other = shards.leader(index), shards.leader(1 - index)
     key = shards.key_on(1 - index)

@@ -12,7 +12,7 @@ from testing.cluster import STEADY, create
 from testing.ports import free_port
 from testing.resp import as_dict, error_of, ok
 from testing.shards import (SLOTS, Shards, await_migration, await_state, key_slot, migrate_command, raft_address,
-                            shard_status, start_blank)
+                            shard_status, start_uninitialized)
 from testing.wait import wait_until
 
 
@@ -75,8 +75,8 @@ def test_unfit_nodes_are_refused(start_shards):
     shards = start_shards(shards=1, args={"raft.secret": "the secret of the shards"})
     for args, reason in (({"raft.secret": "quite another secret"}, "raft.secret"),
                          ({"cluster-enabled": "no"}, "cluster-enabled yes")):
-        blank = start_blank(shards.new_cluster(args=args).servers)
-        assert reason in error_of(shards.leader(0).command("SHARD", "ADD", *blank))
+        uninitialized = start_uninitialized(shards.new_cluster(args=args).servers)
+        assert reason in error_of(shards.leader(0).command("SHARD", "ADD", *uninitialized))
     assert listed(shards.leader(0)) == [1]
 
     plain = shards.new_cluster(args={"cluster-enabled": "no"}).start().leader()
@@ -91,7 +91,7 @@ def test_second_shard_and_bootstrap_exclude_each_other():
     shards = Shards(args=STEADY)
     first, second = shards.new_cluster(3, {"raft.bootstrap": "yes"}).start(), shards.new_cluster()
     shards.clusters.append(first)
-    assert "raft.bootstrap no" in error_of(shards.admin("SHARD", "ADD", *start_blank(second.servers)))
+    assert "raft.bootstrap no" in error_of(shards.admin("SHARD", "ADD", *start_uninitialized(second.servers)))
     for server in first.servers:
         server.stop()
         server.args["raft.bootstrap"] = "no"
@@ -115,7 +115,7 @@ def test_second_shard_waits_for_a_member_that_restarts():
     shards.clusters.append(first)
     member = first.followers()[0]
     member.stop()
-    add = ("SHARD", "ADD", *start_blank(second.servers))
+    add = ("SHARD", "ADD", *start_uninitialized(second.servers))
     assert re.match(f"TRYAGAIN .*:{member.raft_port} does not answer", error_of(shards.leader(0).command(*add)))
     member.start(wait=False)
     assert shards.admin(*add) == 2
@@ -264,7 +264,7 @@ def test_all_members_must_be_cluster_enabled(start_shards):
     mixed = shards.new_cluster(nodes=3)
     mixed.nodes[3].args["cluster-enabled"] = "no"
     refusal = f"{raft_address(mixed.nodes[3])}.* needs cluster-enabled yes"
-    assert re.search(refusal, error_of(shards.admin("SHARD", "ADD", *start_blank(mixed.servers))))
+    assert re.search(refusal, error_of(shards.admin("SHARD", "ADD", *start_uninitialized(mixed.servers))))
     create(mixed.servers)
     assert re.search(refusal, error_of(mixed.nodes[1].command("SHARD", "BALANCER", "OFF")))
 
@@ -280,7 +280,7 @@ def test_directory_follows_members_and_addresses(start_shards):
         wait_until("the new address is known",
                    lambda: listed(other, "nodes")[index][0]["raft-address"] == raft_address(moved))
     member = shards.clusters[1].new_node()
-    start_blank([member])
+    start_uninitialized([member])
     ok(member.command("RAFT.CLUSTER", "JOIN", raft_address(two)))
     wait_until("the new member is listed", lambda: len(one.command("CLUSTER", "SLOTS")[1]) == 4)
     wait_until("the new member knows the shards", lambda: shard_status(member).get("shard") == 2)

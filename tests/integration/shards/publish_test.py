@@ -2,7 +2,7 @@
 import contextlib
 
 from testing.resp import RespError, info, ok
-from testing.shards import start_blank
+from testing.shards import start_uninitialized
 from testing.wait import wait_until
 
 PUBLISH_IN_SCRIPT = ("EVAL", "return redis.call('PUBLISH', 'news', ARGV[1])", 0)
@@ -131,7 +131,7 @@ def test_shards_need_the_secret_and_tls(start_shards):
         assert read_until(subscriber, "end") == ["hello"]
 
     def refusal(args):
-        reply = shards.leader(0).command("SHARD", "ADD", *start_blank(shards.new_cluster(args=args).servers))
+        reply = shards.leader(0).command("SHARD", "ADD", *start_uninitialized(shards.new_cluster(args=args).servers))
         assert isinstance(reply, RespError), reply
         return reply
 

@@ -112,7 +112,7 @@ def test_undoing_a_flush_keeps_the_slots_that_arrived_later(shards, tmp_path, su
     assert contents(shards) == KEYS and shards.command("TTL", key_in(0, 2000)) > 0
 
 
-def test_all_shards_go_back_in_time_although_one_was_idle(shards, tmp_path):
+def test_all_shards_roll_back_to_a_time_although_one_was_idle(shards, tmp_path):
     idle, busy = tmp_path / "idle", tmp_path / "busy"
     for server, archive in zip(shards.servers, (idle, busy)):
         succeeded(ctl("archive", archive, "--once", node=server))
@@ -127,7 +127,7 @@ def test_all_shards_go_back_in_time_although_one_was_idle(shards, tmp_path):
 
 
 @pytest.mark.parametrize("wiped", [False, True])
-def test_all_shards_go_back(shards, folder, wiped):
+def test_all_shards_roll_back(shards, folder, wiped):
     cluster_id = shards.servers[0].status()["cluster_id"]
     shards.migrate(0, 1, 0, 2000)
     ok(shards.command("SET", "later", 1))

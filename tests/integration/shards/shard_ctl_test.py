@@ -12,7 +12,7 @@ from testing.ctl import LocalCluster, ctl, ctl_command, succeeded
 from testing.exposition import get
 from testing.ports import free_port
 from testing.resp import error_of, ok
-from testing.shards import SLOTS, key_slot, migrations, raft_address, shard_status, slot_counts, start_blank
+from testing.shards import SLOTS, key_slot, migrations, raft_address, shard_status, slot_counts, start_uninitialized
 from testing.wait import wait_until
 
 KEYS = [f"key{i}" for i in range(200)]
@@ -56,7 +56,7 @@ def test_a_cluster_grows_to_three_shards_and_shrinks_to_two(start_shards):
     first = shards.leader(0)
     fill(shards)
     second, third = shards.new_cluster(), shards.new_cluster()
-    two, three = start_blank(second.servers + third.servers)
+    two, three = start_uninitialized(second.servers + third.servers)
     assert "Would make" in succeeded(ctl("shard", "add", two, "--dry-run", node=first))
     assert slot_counts(first) == {1: SLOTS}
 
@@ -181,7 +181,7 @@ def test_commands_work_beside_the_running_balancer(start_shards):
     first = shards.leader(0)
     succeeded(ctl("shard", "balancer", "on", node=first))
     third = shards.new_cluster()
-    succeeded(ctl("shard", "add", *start_blank(third.servers), node=first, timeout=300))
+    succeeded(ctl("shard", "add", *start_uninitialized(third.servers), node=first, timeout=300))
     shards.clusters.append(third)
     succeeded(ctl("shard", "remove", "--yes", 2, node=first, timeout=300))
     del shards.clusters[1]

@@ -7,7 +7,7 @@ import redis.cluster
 
 from testing.cluster import STEADY
 from testing.resp import RespError, as_dict, error_of, ok
-from testing.shards import start_blank
+from testing.shards import start_uninitialized
 from testing.wait import wait_until
 
 
@@ -105,7 +105,7 @@ def test_new_shard_has_the_password_from_its_birth(start_shards):
     ok(second.command("CONFIG", "SET", "requirepass", "secret"))
     assert error_of(first.command("DBSIZE")).startswith("NOAUTH")
     with logged_in(first, "secret") as admin:
-        assert admin.command("SHARD", "ADD", *start_blank([third])) == 3
+        assert admin.command("SHARD", "ADD", *start_uninitialized([third])) == 3
     wait_until("it has the password", lambda: third.ask("AUTH", "secret") == "OK")
     assert error_of(third.command("DBSIZE")).startswith("NOAUTH")
     with logged_in(third, "secret") as admin:

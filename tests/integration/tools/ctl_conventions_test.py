@@ -14,7 +14,7 @@ from testing.cluster import STEADY
 from testing.ctl import ctl, ctl_command, refusal, succeeded
 from testing.ports import free_port
 from testing.resp import ok
-from testing.shards import raft_address, start_blank
+from testing.shards import raft_address, start_uninitialized
 from testing.wait import wait_until
 
 # Arguments for each subcommand that needs some. A new subcommand fails the walk until it is listed here.
@@ -173,7 +173,7 @@ def test_changes_of_members_can_be_repeated(start_cluster):
     cluster = start_cluster()
     leader = cluster.wait_serving()
     new = cluster.new_node(4)
-    start_blank([new])
+    start_uninitialized([new])
     succeeded(ctl("join", raft_address(leader), node=new))
     wait_until("node 4 serves", lambda: new.ask("SET", "a", 1) == "OK")
     assert "already" in succeeded(ctl("join", raft_address(leader), node=new))
@@ -187,7 +187,7 @@ def test_replace_waits_for_no_vote_of_a_spare(start_cluster):
     cluster = start_cluster({"raft.replication-factor": 3})
     leader = cluster.wait_serving()
     spare = cluster.new_node(4)
-    start_blank([spare])
+    start_uninitialized([spare])
     succeeded(ctl("join", raft_address(leader), node=spare))
     wait_until("node 4 serves", lambda: spare.ask("SET", "a", 1) == "OK")
     assert "node 4 is a learner" in succeeded(ctl("replace", 4, "--yes", "--timeout", 15, node=leader))

@@ -80,7 +80,7 @@ def test_a_server_that_starts_late_is_reached():
 
 
 @pytest.mark.slow
-def test_a_lost_majority_is_reported(tmp_path):
+def test_quorum_loss_is_reported(tmp_path):
     """Status shows the last node's view. A change blames the missing leader, and not a failed connection."""
     with LocalCluster(tmp_path) as cluster:
         left, *others = range(3)

@@ -18,11 +18,11 @@ namespace {
 using Phase = DataLabel::Phase;
 using ::testing::HasSubstr;
 
-constexpr uint64_t kIncarnation = 0x0123456789abcdef;
+constexpr uint64_t kDiskId = 0x0123456789abcdef;
 
 DataLabel Label(Phase phase, std::string log_engine = "rocksdb", raft::NodeId node = 1) {
   return {.phase = phase,
-          .incarnation = kIncarnation,
+          .disk_id = kDiskId,
           .node_id = node,
           .log_engine = std::move(log_engine),
           .log_path = "/mnt/log"};
@@ -104,16 +104,16 @@ TEST(DataLabel, DecidesEveryCombination) {
     EXPECT_EQ(claimed->phase, c.phase);
     EXPECT_EQ(stored, *claimed);
     const bool same = c.label && c.label->phase == c.phase;
-    EXPECT_EQ(claimed->incarnation == kIncarnation, same) << "a new log has an id of its own";
+    EXPECT_EQ(claimed->disk_id == kDiskId, same) << "a new log has an id of its own";
   }
 }
 
-TEST(DataLabel, RefusesLogOfAnotherIncarnation) {
+TEST(DataLabel, RefusesLogOfAnotherDisk) {
   const DataPlace place{
       .dir = "/data", .log_path = "/mnt/log", .log_engine = "rocksdb", .node_id = 1};
-  EXPECT_TRUE(CheckIncarnation(place, Label(Phase::kComplete), kIncarnation).ok());
-  for (const uint64_t other : {uint64_t{0}, kIncarnation + 1}) {
-    const Status refused = CheckIncarnation(place, Label(Phase::kComplete), other);
+  EXPECT_TRUE(CheckDiskId(place, Label(Phase::kComplete), kDiskId).ok());
+  for (const uint64_t other : {uint64_t{0}, kDiskId + 1}) {
+    const Status refused = CheckDiskId(place, Label(Phase::kComplete), other);
     EXPECT_THAT(std::string(refused.message()), HasSubstr("/mnt/log"));
   }
 }
@@ -124,8 +124,8 @@ TEST(DataLabel, NewDataGetTheDiskId) {
                         .log_path = dir.path() + "/log",
                         .log_engine = "rocksdb",
                         .node_id = 1,
-                        .incarnation = kIncarnation};
-  EXPECT_EQ(ClaimData(place)->incarnation, kIncarnation);
+                        .disk_id = kDiskId};
+  EXPECT_EQ(ClaimData(place)->disk_id, kDiskId);
 }
 
 TEST(DataLabel, RecordsLogPath) {
@@ -146,7 +146,7 @@ TEST(DataLabel, MemoryIsNotLabelled) {
   const DataPlace place{
       .dir = dir.path(), .log_path = dir.path() + "/log", .log_engine = "memory", .node_id = 1};
   DataLabel label = *ClaimData(place);
-  EXPECT_NE(label.incarnation, 0u);
+  EXPECT_NE(label.disk_id, 0u);
   ASSERT_TRUE(CompleteDataLabel(place, &label).ok());
   EXPECT_TRUE(std::filesystem::is_empty(dir.path()));
 }

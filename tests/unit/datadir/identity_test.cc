@@ -18,18 +18,18 @@ constexpr uint64_t kOldDisk = 11;
 constexpr uint64_t kNewDisk = 13;
 
 Identity Pending(uint64_t disk) {
-  const identity::NodeView node{.self = {.id = 1, .incarnation = kOldDisk}};
-  identity::Ticket ticket{.membership = {.cluster_id = 77, .shard = 1, .generation = 1}};
-  identity::AddSeat(node, 4, [disk] { return disk << 1; }, &ticket);
-  ticket.membership.voters = {4};
-  return IdentityFor(node, /*configured_id=*/1, ticket);
+  const identity::NodeView node{.self = {.id = 1, .disk_id = kOldDisk}};
+  identity::JoinToken token{.membership = {.cluster_id = 77, .shard = 1, .generation = 1}};
+  identity::AddReservation(node, 4, [disk] { return disk << 1; }, &token);
+  token.membership.voters = {4};
+  return IdentityFor(node, /*configured_id=*/1, token);
 }
 
 class IdentityTest : public ::testing::Test {
  protected:
   // Runs a start until it has created its files.
   DataLabel Begin(uint64_t disk, const std::string& segment) {
-    place_.incarnation = disk;
+    place_.disk_id = disk;
     DataLabel label = *ClaimData(place_);
     testing::Touch(place_.log_path + "/" + segment);
     testing::Touch(dir_.Child("state/checkpoint"));
@@ -40,9 +40,9 @@ class IdentityTest : public ::testing::Test {
     ASSERT_TRUE(CompleteDataLabel(place_, &label).ok());
   }
   void ExpectCleared(uint64_t disk = kNewDisk) {
-    const Status cleared = ClearForTicket(place_, Pending(disk));
+    const Status cleared = ClearForToken(place_, Pending(disk));
     ASSERT_TRUE(cleared.ok()) << cleared.ToString();
-    EXPECT_TRUE(IsBlank(place_));
+    EXPECT_TRUE(IsUninitialized(place_));
     EXPECT_TRUE(Has("quarantine/1/log/1.old") && Has("quarantine/1/state/checkpoint"));
   }
   bool Has(const std::string& name) const { return std::filesystem::exists(dir_.Child(name)); }
@@ -72,7 +72,7 @@ TEST_F(IdentityTest, DamageToBothCopiesIsNoticed) {
   EXPECT_EQ(ReadIdentity(dir_.path()).status().code(), StatusCode::kCorruption);
 }
 
-TEST_F(IdentityTest, TicketMovesOldDataAsideOnce) {
+TEST_F(IdentityTest, TokenMovesOldDataAsideOnce) {
   FillOldDisk();
   testing::Touch(dir_.Child("mine"));
   testing::Touch(dir_.Child("fast/lost+found/x"));
@@ -99,7 +99,7 @@ TEST_F(IdentityTest, DataWithDamagedLabelAreKept) {
   ExpectCleared();
 }
 
-TEST_F(IdentityTest, FailedTicketDoesNotDisplaceTheQuarantine) {
+TEST_F(IdentityTest, FailedTokenDoesNotDisplaceTheQuarantine) {
   FillOldDisk();
   ExpectCleared();
   Begin(kNewDisk, "1.new");
@@ -108,7 +108,7 @@ TEST_F(IdentityTest, FailedTicketDoesNotDisplaceTheQuarantine) {
 
 TEST_F(IdentityTest, LogOfAnotherNodeIsLeftAlone) {
   testing::Touch(dir_.Child("fast/1.foreign"));
-  ASSERT_TRUE(ClearForTicket(place_, Pending(kNewDisk)).ok());
+  ASSERT_TRUE(ClearForToken(place_, Pending(kNewDisk)).ok());
   EXPECT_TRUE(Has("fast/1.foreign"));
   EXPECT_EQ(ClaimData(place_).status().code(), StatusCode::kConfig);
 }
@@ -117,7 +117,7 @@ TEST_F(IdentityTest, WrongLogFolderIsLeftAlone) {
   FillOldDisk();
   place_.log_path = dir_.Child("home");
   testing::Touch(dir_.Child("home/letter"));
-  EXPECT_EQ(ClearForTicket(place_, Pending(kNewDisk)).code(), StatusCode::kConfig);
+  EXPECT_EQ(ClearForToken(place_, Pending(kNewDisk)).code(), StatusCode::kConfig);
   EXPECT_TRUE(Has("home/letter") && Has("state/checkpoint"));
 }
 

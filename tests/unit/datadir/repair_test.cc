@@ -44,12 +44,12 @@ class RepairTest : public ::testing::Test {
   Damage damage_{.error = {StatusCode::kCorruption, "a bad sector"}};
 };
 
-TEST_F(RepairTest, MemberKeepsItsIncarnationAndItsPeers) {
-  const uint64_t incarnation = Stored().incarnation;
+TEST_F(RepairTest, MemberKeepsItsDiskIdAndItsPeers) {
+  const uint64_t disk_id = Stored().disk_id;
   Repair();
   EXPECT_TRUE(Stored().repairing);
-  EXPECT_EQ(Stored().incarnation, incarnation);
-  EXPECT_EQ(ReadLogSummary(dir_.path(), incarnation)->membership, damage_.membership);
+  EXPECT_EQ(Stored().disk_id, disk_id);
+  EXPECT_EQ(ReadLogSummary(dir_.path(), disk_id)->membership, damage_.membership);
   EXPECT_TRUE(Has("quarantine/1/log/000001.segment") && Has("quarantine/1/state/checkpoint"));
 }
 

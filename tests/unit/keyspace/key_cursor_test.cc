@@ -51,10 +51,10 @@ class Scenario {
   void Run(int steps) {
     for (int i = 0; i < steps; ++i) {
       if (random_.OneIn(10) && cursors_.size() < 3) Begin();
-      if (random_.OneIn(2) && !cursors_.empty()) GoOn(random_.Below(cursors_.size()));
+      if (random_.OneIn(2) && !cursors_.empty()) Continue(random_.Below(cursors_.size()));
       for (uint64_t n = random_.Below(6); n > 0; --n) Change();
     }
-    while (!cursors_.empty()) GoOn(0);
+    while (!cursors_.empty()) Continue(0);
     EXPECT_GT(ended_, 0);
   }
 
@@ -75,7 +75,7 @@ class Scenario {
     cursors_.push_back(std::move(begun));
   }
 
-  void GoOn(size_t i) {
+  void Continue(size_t i) {
     KeyList keys;
     Walk& cursor = *cursors_[i];
     const KeyCursor::Step step = cursor.cursor->Next(&keys);

@@ -44,9 +44,9 @@ identity::Condition Judge(const Standing& subject, const Standing& knower) {
     return {State::kWaiting, other + " belongs to another cluster", Advice::kRecover};
   const ShardInfo* const listed = knower.state.directory.Find(subject.shard.id);
   if (listed != nullptr && listed->generation > subject.shard.generation)
-    return {State::kBarred, other + " knows of a later recovery of this shard", Advice::kRecover};
+    return {State::kFenced, other + " knows of a later recovery of this shard", Advice::kRecover};
   if (const char* const loss = FindLoss(subject, knower, listed)) {
-    return {State::kBehind,
+    return {State::kNeedsRecovery,
             "this shard lacks " + std::string(loss) + " that " + other + " knows of",
             Advice::kRecover};
   }
@@ -59,7 +59,7 @@ identity::Condition Judge(const Standing& subject, const Standing& knower) {
 }
 
 std::string WhyNoSpare(const identity::NodeView& node) {
-  if (!node.blank()) return "it is not blank";
+  if (!node.uninitialized()) return "it is not blank";
   if (node.called_as != 0) return "it has the address of a member of " + ShardName(node.called_as);
   const identity::Peers& peers = node.peers;
   if (peers.cluster_enabled && !peers.bootstrap && peers.listed.empty()) return {};
@@ -82,16 +82,16 @@ std::vector<Address> PlacesOfCopies(const Standing& subject, const Directory& di
 identity::Condition JudgeCopies(const Standing& subject, const Directory& directory,
                                 std::span<const identity::Surveyed> nodes) {
   for (const identity::Surveyed& node : nodes) {
-    if (!node.view || node.view->barred()) continue;
+    if (!node.view || node.view->fenced()) continue;
     const identity::NodeView& view = *node.view;
     const std::optional<ShardView> shard = Decode<ShardView>(view.shard);
-    if (!shard || shard->run == subject.run || shard->condition.state == identity::State::kBarred ||
+    if (!shard || shard->run == subject.run || shard->condition.state == identity::State::kFenced ||
         view.membership.generation != subject.shard.generation) {
       continue;
     }
     if (view.self.id == subject.node ||
         (view.self.id == view.leader && !HasNodeAt(subject.shard, node.address))) {
-      return {identity::State::kBarred,
+      return {identity::State::kFenced,
               "another copy of this shard runs at " + node.address.ToString()};
     }
   }

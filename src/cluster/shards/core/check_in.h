@@ -58,7 +58,7 @@ struct ShardView {
 };
 
 // Checks the shard `subject` against the knowledge of another shard, `knower`. Returns kServing if `subject` is
-// confirmed, and otherwise kWaiting, kBehind or kBarred. A cold `knower` may itself be an older copy, so it confirms
+// confirmed, and otherwise kWaiting, kNeedsRecovery or kFenced. A cold `knower` may itself be an older copy, so it confirms
 // only the shard that is its witness. Take the Standing `subject` no earlier than `knower`, or it may look outdated.
 // Before `subject` serves, its witness must log UpdateShard, and `subject` must take any newer users from the witness.
 identity::Condition Judge(const Standing& subject, const Standing& knower);
@@ -68,7 +68,7 @@ std::string WhyNoSpare(const identity::NodeView& node);
 
 // Returns the addresses at which the witness shard must look for another running copy of the shard `subject`.
 std::vector<Address> PlacesOfCopies(const Standing& subject, const Directory& directory);
-// Returns kBarred if one of the nodes belongs to another copy of `subject`, and otherwise kServing.
+// Returns kFenced if one of the nodes belongs to another copy of `subject`, and otherwise kServing.
 // A cold `subject` gets kWaiting if most of its listed voters are silent, because they may be the
 // original.
 identity::Condition JudgeCopies(const Standing& subject, const Directory& directory,

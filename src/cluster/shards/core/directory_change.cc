@@ -44,12 +44,12 @@ Status CheckUnused(const ShardState& state, const SlotMap& slots, ShardId id) {
 
 Status ApplyChange(ShardState& state, const CreateDirectory& change) {
   if (state.sharded()) return {};
-  if (change.founder.id != kFirstShard) return Refusal("only shard 1 creates the directory");
+  if (change.initial_member.id != kFirstShard) return Refusal("only shard 1 creates the directory");
   state.id = kFirstShard;
   state.owned = SlotSet::All();
-  state.directory = {.version = NextNumber(0, change.founder.generation),
+  state.directory = {.version = NextNumber(0, change.initial_member.generation),
                      .last_id = kFirstShard,
-                     .shards = {change.founder}};
+                     .shards = {change.initial_member}};
   state.directory.slots.Assign(state.owned, kFirstShard, 1);
   return {};
 }

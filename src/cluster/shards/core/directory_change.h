@@ -22,9 +22,9 @@ namespace kiwi::shards {
 
 // Creates the directory, with this cluster as the first shard and the owner of all slots.
 struct CreateDirectory {
-  ShardInfo founder;
+  ShardInfo initial_member;
 
-  static auto Fields(auto& c) { return std::tie(c.founder); }
+  static auto Fields(auto& c) { return std::tie(c.initial_member); }
 };
 
 // --- Changes that any shard accepts ---

@@ -1,7 +1,7 @@
 // The rules, without I/O, that give a shard its state when a generation begins. A generation is the life of a shard
 // from its founding or a recovery until the next recovery.
 //
-// The founding record (identity::Ticket) carries the commands that set this state (commands::MakeGenerationCommand).
+// The founding record (identity::JoinToken) carries the commands that set this state (commands::MakeGenerationCommand).
 // They are applied after the recovered data, which come from a surviving node (the donor) or a restored file. A
 // recovery never changes who owns a slot: the newest known epoch decides, and a lost shard keeps its slots until it is
 // recovered itself.

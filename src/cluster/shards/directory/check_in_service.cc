@@ -75,8 +75,8 @@ Status CheckInService::Start(bool bootstrap) {
   bootstrap_ = bootstrap;
   KIWI_RETURN_IF_ERROR(CheckBootstrap(bootstrap_, HasWitness()));
   const bool applied = local_.node->is_leader() && local_.node->membership().voters.size() == 1;
-  const bool blank = local_.self->group().cluster_id == 0;
-  if (!HasWitness() && ((applied && !MayHaveForgottenShards()) || blank)) Settle({});
+  const bool uninitialized = local_.self->group().cluster_id == 0;
+  if (!HasWitness() && ((applied && !MayHaveForgottenShards()) || uninitialized)) Settle({});
   host_.on_condition(condition());
   KIWI_RETURN_IF_ERROR(witness_.Start("kiwi-witness", kCheckInTickMs, [this] { Watch(); }));
   return presenter_.Start("kiwi-check-in", kCheckInTickMs, [this] { CheckInIfDue(); });
@@ -98,7 +98,8 @@ Status CheckInService::Waive() {
   for (const ShardInfo& other : own.state.directory.shards)
     (void)Ask(own, other.id, kCheckInPeriodMs);
   const Condition before = condition();
-  if (before.state >= State::kBehind) return {StatusCode::kInvalidArgument, before.ToString()};
+  if (before.state >= State::kNeedsRecovery)
+    return {StatusCode::kInvalidArgument, before.ToString()};
   if (before.state == State::kWaiting) KIWI_LOG(kWarn, "an operator has waived the check-in");
   Settle({});
   return {};
@@ -111,11 +112,12 @@ Condition CheckInService::condition() const {
 
 void CheckInService::Settle(const Condition& verdict, bool from_leader) {
   MutexLock lock(mu_);
-  const bool applies = condition_.state >= State::kBehind
-                           ? from_leader
-                           : condition_.state == State::kWaiting || verdict.state >= State::kBehind;
+  const bool applies =
+      condition_.state >= State::kNeedsRecovery
+          ? from_leader
+          : condition_.state == State::kWaiting || verdict.state >= State::kNeedsRecovery;
   if (!applies || verdict == condition_) return;
-  if (verdict.state >= State::kBehind)
+  if (verdict.state >= State::kNeedsRecovery)
     KIWI_LOG(kWarn, "this shard stops serving reason=\"{}\"", verdict.ToString());
   condition_ = verdict;
   host_.on_condition(condition_);
@@ -154,7 +156,7 @@ Result<Standing> CheckInService::Present() {
 void CheckInService::CheckInIfDue() {
   const State state = condition().state;
   const std::shared_ptr<const ShardState> own = local_.store->state();
-  if (!local_.node->is_leader() || state >= State::kBehind) return;
+  if (!local_.node->is_leader() || state >= State::kNeedsRecovery) return;
   const int64_t period_ms =
       std::max(kCheckInPeriodMs, kCheckInPeriodMsPerShard * std::ssize(own->directory.shards));
   if (state == State::kServing &&
@@ -197,9 +199,9 @@ Status CheckInService::Ask(const Standing& own, ShardId other, int64_t timeout_m
   KIWI_ASSIGN_OR_RETURN(const Testimony testimony,
                         DecodeMessage<Testimony>(local_.waiter->CallLeader(
                             other, Method::kCheckIn, Encode(own), timeout_ms)));
-  if (testimony.verdict.state < State::kBehind && !own.HasWitness(other)) return {};
-  if (testimony.verdict.state == State::kBehind) {
-    // Ignore kBehind if this shard has changed since `own` was taken: the other shard may have seen the newer state.
+  if (testimony.verdict.state < State::kNeedsRecovery && !own.HasWitness(other)) return {};
+  if (testimony.verdict.state == State::kNeedsRecovery) {
+    // Ignore kNeedsRecovery if this shard has changed since `own` was taken: the other shard may have seen the newer state.
     KIWI_ASSIGN_OR_RETURN(const Standing now, Present());
     if (now != own) return {};
   }
@@ -219,12 +221,12 @@ void CheckInService::Watch() {
   if (local_.store->state()->sharded()) host_.on_sharded();
   const Group group = local_.self->group();
   if (const uint64_t successor = local_.bus->TakeSuccessor(); successor > group.generation) {
-    host_.bar({{.cluster_id = group.cluster_id, .shard = group.shard, .generation = successor}});
+    host_.fence({{.cluster_id = group.cluster_id, .shard = group.shard, .generation = successor}});
   }
   if (const Status status = CheckBootstrap(bootstrap_, HasWitness()); !status.ok()) {
     // Leave Raft: as leader, this node would keep its whole shard from serving.
     local_.node->driver().Retire();
-    return Settle({State::kBarred, std::string(status.message())});
+    return Settle({State::kFenced, std::string(status.message())});
   }
   AskGroup();
 }
@@ -266,9 +268,9 @@ void CheckInService::AskGroup() {
 Result<std::string> CheckInService::Testify(const std::string& request) {
   KIWI_ASSIGN_OR_RETURN(const Standing subject, DecodeMessage<Standing>(request));
   KIWI_ASSIGN_OR_RETURN(const Standing own, Present());
-  if (const Condition verdict = Judge(own, subject); verdict.state >= State::kBehind)
+  if (const Condition verdict = Judge(own, subject); verdict.state >= State::kNeedsRecovery)
     Settle(verdict);
-  if (const Condition now = condition(); now.state >= State::kBehind)
+  if (const Condition now = condition(); now.state >= State::kNeedsRecovery)
     return Status(StatusCode::kBusy, "it is " + std::string(NameOf(now.state)) + " itself");
 
   // JudgeCopies wins a tie with Judge. A copy may also be behind, but Judge would advise a recovery, which would shut

@@ -19,7 +19,7 @@ class CheckInService {
  public:
   struct Host {
     // Marks this node's disk as outdated for good, so that it no longer serves. May block.
-    std::function<void(const identity::Bar&)> bar;
+    std::function<void(const identity::Fence&)> fence;
     // Called whenever the result of the check-in changes, perhaps with all stripes held. Must not block.
     std::function<void(const identity::Condition&)> on_condition;
     // Called repeatedly on a thread of the service while the cluster has a directory.
@@ -43,7 +43,7 @@ class CheckInService {
  private:
   identity::Condition condition() const KIWI_EXCLUDES(mu_);
   // Makes `verdict` this node's condition. A serving node does not go back to waiting, and only a verdict `from_leader`
-  // ends kBehind or kBarred.
+  // ends kNeedsRecovery or kFenced.
   void Settle(const identity::Condition& verdict, bool from_leader = false) KIWI_EXCLUDES(mu_);
   bool HasWitness() const;
   bool MayHaveForgottenShards() const;

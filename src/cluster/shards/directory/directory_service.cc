@@ -230,7 +230,7 @@ Result<std::optional<ShardInfo>> FindShardOf(std::span<const identity::Surveyed>
   std::vector<ShardInfo> shards = directory.shards;
   shards.push_back(DescribeShard(first));
   for (const identity::Surveyed& node : nodes) {
-    if (node.view && node.view->membership.cluster_id == first.cluster_id && !node.view->barred())
+    if (node.view && node.view->membership.cluster_id == first.cluster_id && !node.view->fenced())
       shards.push_back(DescribeShard(node.view->membership));
   }
   for (const ShardInfo& shard : shards) {
@@ -242,8 +242,10 @@ Result<std::optional<ShardInfo>> FindShardOf(std::span<const identity::Surveyed>
     if (member == nodes.end()) continue;
     const std::string belonging = member->address.ToString() + " belongs to " + ShardName(shard.id);
     if (shard.id == kFirstShard || !std::ranges::all_of(nodes, belongs)) return Unfit(belonging);
-    const auto blank = [](const identity::Surveyed& n) { return n.view && n.view->blank(); };
-    if (std::ranges::all_of(nodes, blank))
+    const auto uninitialized = [](const identity::Surveyed& n) {
+      return n.view && n.view->uninitialized();
+    };
+    if (std::ranges::all_of(nodes, uninitialized))
       return Unfit(belonging + ", which has lost its data; kiwi-ctl recover shows how to go on");
     return std::optional(shard);
   }
@@ -367,7 +369,7 @@ Result<ShardId> DirectoryService::Serve(const AddShard& order, const Actor& acto
       std::optional<ShardInfo> shard,
       FindShardOf(nodes, local_.node->membership(), local_.store->state()->directory));
   if (!shard) {
-    KIWI_ASSIGN_OR_RETURN(const raft::Membership group, Found(nodes, actor));
+    KIWI_ASSIGN_OR_RETURN(const raft::Membership group, Bootstrap(nodes, actor));
     shard = DescribeShard(group);
   }
   KIWI_RETURN_IF_ERROR(Prepare(/*grows=*/true, actor));
@@ -377,16 +379,16 @@ Result<ShardId> DirectoryService::Serve(const AddShard& order, const Actor& acto
 }
 
 // Founds a new shard on the blank `nodes`. Checks them all first, because creating the directory cannot be undone.
-Result<raft::Membership> DirectoryService::Found(std::span<const identity::Surveyed> nodes,
-                                                 const Actor& actor) {
+Result<raft::Membership> DirectoryService::Bootstrap(std::span<const identity::Surveyed> nodes,
+                                                     const Actor& actor) {
   const raft::Membership first = local_.node->membership();
   const ShardId id = std::max(local_.store->state()->directory.last_id, kFirstShard) + 1;
   const auto entropy = [] { return EntropySeed(); };
-  KIWI_ASSIGN_OR_RETURN(identity::Ticket record,
-                        identity::PlanFounding(nodes, first.cluster_id, id, entropy));
+  KIWI_ASSIGN_OR_RETURN(identity::JoinToken record,
+                        identity::PlanBootstrap(nodes, first.cluster_id, id, entropy));
   KIWI_RETURN_IF_ERROR(CheckReachable(record.membership, first));
   for (const identity::Surveyed& node : nodes) {
-    if (const Status fit = identity::CheckTicket(*node.view, record); !fit.ok())
+    if (const Status fit = identity::CheckToken(*node.view, record); !fit.ok())
       return fit.WithContext(node.address.ToString());
   }
   KIWI_RETURN_IF_ERROR(Prepare(/*grows=*/true, actor));

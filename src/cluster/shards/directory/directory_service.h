@@ -140,7 +140,7 @@ class DirectoryService {
   // Creates the directory unless it exists. With `grows`, also checks that the members' options
   // allow a second shard.
   Status Prepare(bool grows, const Actor& actor);
-  Result<raft::Membership> Found(std::span<const identity::Surveyed> nodes, const Actor& actor);
+  Result<raft::Membership> Bootstrap(std::span<const identity::Surveyed> nodes, const Actor& actor);
   Status AskToForget(ShardId asked, const ForgetShard& change);
 
   const LocalShard local_;

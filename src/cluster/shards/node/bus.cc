@@ -127,7 +127,7 @@ void Bus::Call(const Address& to, Method method, std::string request, int64_t ti
 void Bus::Try(const Address& to, ShardId shard, Method method,
               std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done) {
   // A removed or outdated (barred) node misses changes of users, so its clients must not act on other nodes.
-  if (self_.barred()) return done(Status(StatusCode::kConfig, "this node is barred"), {});
+  if (self_.fenced()) return done(Status(StatusCode::kConfig, "this node is barred"), {});
   const Group own = self_.group();
   auto on_reply = [done = std::move(done), own, successor = successor_](
                       Result<raft::CallMessage> reply, bool sent) {
@@ -161,7 +161,7 @@ Status Bus::Admit(const RequestHead& head) const {
   if (head.shard != kNoShard && head.shard != own.shard)
     return refusal("does not belong to " + ShardName(head.shard));
   if (head.generation > own.generation) *successor_ = head.generation;
-  if (head.generation > own.generation || self_.barred()) return refusal("is barred");
+  if (head.generation > own.generation || self_.fenced()) return refusal("is barred");
   if (head.from.generation < GenerationOf(head.from.shard, self_))
     return refusal("knows of a later recovery of this shard");
   return {};

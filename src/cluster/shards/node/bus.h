@@ -56,7 +56,7 @@ class Self {
   // Returns the id of the shard's leader, or 0. Takes no lock.
   virtual uint64_t leader() const = 0;
   // Returns true once this node knows that it was removed, or that a recovery has replaced its shard. Takes no lock.
-  virtual bool barred() const = 0;
+  virtual bool fenced() const = 0;
   // group, leadership and peers take the lock of the Raft core.
   virtual Group group() const = 0;
   virtual Leadership leadership() const = 0;
@@ -66,13 +66,13 @@ class Self {
 class RaftSelf final : public Self {
  public:
   // The pointers must outlive this object.
-  RaftSelf(const Store* store, raft::Node* node, std::function<bool()> barred)
-      : store_(*store), node_(*node), barred_(std::move(barred)) {}
+  RaftSelf(const Store* store, raft::Node* node, std::function<bool()> fenced)
+      : store_(*store), node_(*node), fenced_(std::move(fenced)) {}
 
   std::shared_ptr<const ShardState> state() const override;
   uint64_t id() const override;
   uint64_t leader() const override;
-  bool barred() const override { return barred_(); }
+  bool fenced() const override { return fenced_(); }
   Group group() const override;
   Leadership leadership() const override;
   std::vector<Address> peers() const override;
@@ -80,7 +80,7 @@ class RaftSelf final : public Self {
  private:
   const Store& store_;
   raft::Node& node_;
-  const std::function<bool()> barred_;
+  const std::function<bool()> fenced_;
 };
 
 // The numbers are part of the wire format.
@@ -136,7 +136,7 @@ class Bus final : private raft::Callee {
   void HandleOnLeader(Method method, Handler handler);
   // While this node is blank, calls `watch` with the shard to which each caller thinks this node belongs. Call before
   // the server starts.
-  void WatchWhileBlank(std::function<void(ShardId)> watch) { watch_ = std::move(watch); }
+  void WatchWhileUninitialized(std::function<void(ShardId)> watch) { watch_ = std::move(watch); }
   // Sends a request to a node, which may be this one, and calls `done` exactly once. Requests of
   // one method to one address arrive in order. The bus's own errors are:
   // - kBusy: too much is queued for the address;

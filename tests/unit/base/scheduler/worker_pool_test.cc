@@ -45,20 +45,20 @@ TEST(WorkerPool, WaitingWorkersGetABoundedNumberOfSubstitutes) {
   WorkerPool pool(&channel, "pool");
   pool.Resize(1);
   std::atomic<int> waiting{0}, alone{0};
-  std::latch go_on(1);
+  std::latch proceed(1);
   Call task([&] {
     const WorkerPool::LongWait outer;
     const WorkerPool::LongWait inner;
     alone += inner.lacks_substitute();
     ++waiting;
-    go_on.wait();
+    proceed.wait();
   });
   for (int i = 0; i < kThreadsMax; ++i)
     EXPECT_TRUE(channel.TryPush(&task, Priority::kNormal, Affinity::kWorkerOnly));
   EXPECT_TRUE(Eventually([&] { return waiting == kThreadsMax; }));
   EXPECT_EQ(alone, 1);
   EXPECT_EQ(pool.alive(), kThreadsMax);
-  go_on.count_down();
+  proceed.count_down();
   EXPECT_TRUE(Eventually([&] { return pool.alive() == 1; }));
   EXPECT_FALSE(WorkerPool::LongWait().lacks_substitute());
   pool.Stop();
@@ -68,10 +68,10 @@ TEST(WorkerPool, LeavingThreadFinishesItsTask) {
   PriorityChannel channel{{}};
   WorkerPool pool(&channel, "pool");
   pool.Resize(1);
-  std::atomic<bool> inside{false}, go_on{false}, finished{false};
+  std::atomic<bool> inside{false}, proceed{false}, finished{false};
   Call task([&] {
     inside = true;
-    while (!go_on) std::this_thread::yield();
+    while (!proceed) std::this_thread::yield();
     finished = true;
   });
   ASSERT_TRUE(channel.TryPush(&task, Priority::kLow, Affinity::kWorkerOnly));
@@ -81,7 +81,7 @@ TEST(WorkerPool, LeavingThreadFinishesItsTask) {
   EXPECT_EQ(pool.size(), 0);
   EXPECT_EQ(pool.alive(), 1);
   EXPECT_FALSE(finished);
-  go_on = true;
+  proceed = true;
   EXPECT_TRUE(Eventually([&] { return pool.alive() == 0; }));
   EXPECT_TRUE(finished);
   EXPECT_EQ(pool.stats().tasks_run, 1u);

@@ -72,18 +72,19 @@ bool IsListening(int port) {
 }
 
 // Prepares `dir` for node 1 of a new cluster of three, whose other members never answer.
-void TakeFoundingRecord(const std::string& dir, int raft_port) {
-  std::vector<identity::Surveyed> founders(3);
-  for (size_t i = 0; i < founders.size(); ++i) {
-    founders[i].view.emplace().self = {.id = i + 1,
-                                       .raft_host = "127.0.0.1",
-                                       .raft_port = i == 0 ? raft_port : static_cast<int>(i),
-                                       .incarnation = i + 1,
-                                       .feature_level = 1};
+void TakeBootstrapRecord(const std::string& dir, int raft_port) {
+  std::vector<identity::Surveyed> initial_members(3);
+  for (size_t i = 0; i < initial_members.size(); ++i) {
+    initial_members[i].view.emplace().self = {.id = i + 1,
+                                              .raft_host = "127.0.0.1",
+                                              .raft_port = i == 0 ? raft_port : static_cast<int>(i),
+                                              .disk_id = i + 1,
+                                              .feature_level = 1};
   }
-  const identity::Ticket record =
-      identity::PlanFounding(founders, 0, 1, [] { return EntropySeed(); }).value();
-  ASSERT_TRUE(datadir::WriteIdentity(dir, datadir::IdentityFor(*founders[0].view, 1, record)).ok());
+  const identity::JoinToken record =
+      identity::PlanBootstrap(initial_members, 0, 1, [] { return EntropySeed(); }).value();
+  ASSERT_TRUE(
+      datadir::WriteIdentity(dir, datadir::IdentityFor(*initial_members[0].view, 1, record)).ok());
 }
 
 // A member of a cluster, created as main does.
@@ -95,7 +96,7 @@ class Member {
                              "\n[raft]\nbind = 127.0.0.1\nport = " + std::to_string(raft_port_) +
                              "\n" + more;
     std::filesystem::create_directory(dir_.Child("data"));
-    TakeFoundingRecord(dir_.Child("data"), raft_port_);
+    TakeBootstrapRecord(dir_.Child("data"), raft_port_);
     config_ = config::Config::Parse(text, "k.conf", {}).value();
     server::ServerOptions options = server::MakeServerOptions(*config_);
     EXPECT_TRUE(server::SetUpCluster(*config_, &options).ok());
@@ -135,7 +136,7 @@ TEST(Membership, OneMemberCannotRetireAnother) {
   ++without.index;
   cluster.router().OnService(2, kRemovedKind, Encode(without));
   EXPECT_FALSE(cluster.removed()) << "node 2 does not lead";
-  cluster.router().OnPeerIdentity({.id = 2, .knows = member.node().incarnation()});
+  cluster.router().OnPeerIdentity({.id = 2, .knows = member.node().disk_id()});
   cluster.router().OnToldRemoved(3);
   EXPECT_FALSE(cluster.removed()) << "node 2 has accepted it since";
   cluster.router().OnToldRemoved(2);

@@ -32,7 +32,7 @@ Membership SampleConf() {
                    .raft_port = 65535,
                    .client_host = "kiwi.example",
                    .client_port = 6379,
-                   .incarnation = 1ULL << 63,
+                   .disk_id = 1ULL << 63,
                    .feature_level = 2}};
   return conf;
 }
@@ -41,7 +41,7 @@ ConfChange SampleChange() {
   ConfChange change;
   change.transition = ConfChangeTransition::kJointExplicit;
   change.steps = {{ConfChangeType::kAddVoter, 5}, {ConfChangeType::kRemove, 1ULL << 60}};
-  change.members = {{.id = 5, .raft_host = "10.0.0.5", .raft_port = 7005, .incarnation = 9}};
+  change.members = {{.id = 5, .raft_host = "10.0.0.5", .raft_port = 7005, .disk_id = 9}};
   return change;
 }
 

@@ -99,10 +99,10 @@ TEST(ConfChangeTest, UpdatesMemberRecordsWithOrWithoutRoles) {
 }
 
 TEST(ConfChangeTest, MemberWithNewLogBecomesLearner) {
-  const auto known = NextMembership(Voters({1, 2, 3}),
-                                    Record(ConfChangeType::kUpdate, {.id = 3, .incarnation = 7}));
+  const auto known =
+      NextMembership(Voters({1, 2, 3}), Record(ConfChangeType::kUpdate, {.id = 3, .disk_id = 7}));
   ASSERT_TRUE(known.ok()) << "the first one is told by an update";
-  const Member fresh{.id = 3, .incarnation = 8};
+  const Member fresh{.id = 3, .disk_id = 8};
   EXPECT_FALSE(NextMembership(*known, Record(ConfChangeType::kUpdate, fresh)).ok());
   EXPECT_FALSE(NextMembership(*known, Record(ConfChangeType::kAddVoter, fresh)).ok());
   ConfChange both = Record(ConfChangeType::kAddLearner, fresh);
@@ -115,7 +115,7 @@ TEST(ConfChangeTest, MemberWithNewLogBecomesLearner) {
   ASSERT_TRUE(back.ok());
   EXPECT_EQ(back->voters, (Nodes{1, 2}));
   EXPECT_EQ(back->learners, (Nodes{3}));
-  EXPECT_EQ(back->Find(3)->incarnation, 8u);
+  EXPECT_EQ(back->Find(3)->disk_id, 8u);
 }
 
 TEST(ConfChangeTest, AllowedChangesGiveValidConfigurations) {
@@ -127,7 +127,7 @@ TEST(ConfChangeTest, AllowedChangesGiveValidConfigurations) {
     for (uint64_t n = random.Below(4); n > 0; --n) {
       change.steps.push_back({static_cast<ConfChangeType>(random.Below(4)), 1 + random.Below(7)});
       if (random.OneIn(3)) {
-        change.members.push_back({.id = change.steps.back().node, .incarnation = random.Below(3)});
+        change.members.push_back({.id = change.steps.back().node, .disk_id = random.Below(3)});
       }
     }
     auto next = NextMembership(conf, change);

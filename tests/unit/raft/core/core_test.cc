@@ -241,9 +241,9 @@ TEST(CoreTest, SendsWholeLogToMemberWithNewLog) {
   auto node = Start(1, &log);
   ASSERT_TRUE(node->Campaign().ok());
   Settle(node.get(), &log);
-  const auto add = [&](ConfChangeType type, uint64_t incarnation) {
+  const auto add = [&](ConfChangeType type, uint64_t disk_id) {
     ConfChange change = One(type, 2);
-    change.members = {{.id = 2, .incarnation = incarnation}};
+    change.members = {{.id = 2, .disk_id = disk_id}};
     ASSERT_TRUE(node->ProposeConfChange(change).ok());
     Settle(node.get(), &log);
   };
@@ -266,7 +266,7 @@ TEST(CoreTest, SendsWholeLogToMemberWithNewLog) {
   EXPECT_EQ(match(), before) << "the same log";
   acknowledge(node->last_index());
   ConfChange fresh = One(ConfChangeType::kAddLearner, 2);
-  fresh.members = {{.id = 2, .incarnation = 8}};
+  fresh.members = {{.id = 2, .disk_id = 8}};
   ASSERT_TRUE(node->ProposeConfChange(fresh).ok());
   Settle(node.get(), &log);
   acknowledge(node->last_index());  // The old log's last acknowledgement commits the change.

@@ -112,7 +112,7 @@ ConfChange Scenario::Change(const Words& w) {
       change.steps.push_back({type, Id(w[i].substr(1))});
       if (const size_t at = w[i].find('@'); at != std::string::npos) {
         change.members.push_back(
-            {.id = change.steps.back().node, .incarnation = std::stoull(w[i].substr(at + 1))});
+            {.id = change.steps.back().node, .disk_id = std::stoull(w[i].substr(at + 1))});
       }
     }
   }

@@ -20,23 +20,23 @@ class IdentityTest : public testing::Test {
   uint64_t operator()() { return random_.Next(); }
 
  protected:
-  static std::vector<Surveyed> Blanks(int count) {
+  static std::vector<Surveyed> UninitializedNodes(int count) {
     std::vector<Surveyed> nodes;
     for (int i = 1; i <= count; ++i) {
       const raft::Member self = {.id = static_cast<raft::NodeId>(i),
                                  .raft_host = "10.0.0." + std::to_string(i),
                                  .raft_port = 7000,
-                                 .incarnation = static_cast<uint64_t>(100 + i)};
+                                 .disk_id = static_cast<uint64_t>(100 + i)};
       nodes.push_back({.address = AddressOf(self), .view = NodeView{.self = self}});
     }
     return nodes;
   }
-  Result<Ticket> Found(const std::vector<Surveyed>& nodes) {
-    return PlanFounding(nodes, 0, 1, *this);
+  Result<JoinToken> Bootstrap(const std::vector<Surveyed>& nodes) {
+    return PlanBootstrap(nodes, 0, 1, *this);
   }
   std::vector<Surveyed> Members(int count) {
-    std::vector<Surveyed> nodes = Blanks(count);
-    const raft::Membership group = Found(nodes)->membership;
+    std::vector<Surveyed> nodes = UninitializedNodes(count);
+    const raft::Membership group = Bootstrap(nodes)->membership;
     for (Surveyed& node : nodes) {
       node.view = {
           .self = *group.Find(node.view->self.id), .disk = Disk::kIntact, .membership = group};
@@ -50,7 +50,7 @@ class IdentityTest : public testing::Test {
 
 TEST_F(IdentityTest, ViewRoundTripsAndRejectsTruncation) {
   NodeView view = *Members(3).front().view;
-  view.record = *Found(Blanks(3));
+  view.record = *Bootstrap(UninitializedNodes(3));
   view.record->commands = {{"SET", "a", ""}};
   view.caller = Address{"peer", 1};
   const std::string bytes = Encode(view);
@@ -59,22 +59,22 @@ TEST_F(IdentityTest, ViewRoundTripsAndRejectsTruncation) {
     EXPECT_EQ(Decode<NodeView>(bytes.substr(0, size)), std::nullopt) << size;
 }
 
-TEST_F(IdentityTest, MalformedTicketDoesNotDecode) {
-  const std::vector<void (*)(Ticket&)> faults = {
-      [](Ticket& t) { t.seats.clear(); },
-      [](Ticket& t) { t.seats[0].node = 9; },
-      [](Ticket& t) { t.membership.cluster_id = 0; },
-      [](Ticket& t) { t.membership.generation = 0; },
-      [](Ticket& t) { t.membership.shard = 0; },
-      [](Ticket& t) { t.membership.voters = {2, 1, 3}; },
-      [](Ticket& t) { t.membership.members[1].incarnation = 0; },
-      [](Ticket& t) { t.membership.members[1].raft_host = "0.0.0.0"; },
-      [](Ticket& t) { t.commands.emplace_back(); },
+TEST_F(IdentityTest, MalformedTokenDoesNotDecode) {
+  const std::vector<void (*)(JoinToken&)> faults = {
+      [](JoinToken& t) { t.reservations.clear(); },
+      [](JoinToken& t) { t.reservations[0].node = 9; },
+      [](JoinToken& t) { t.membership.cluster_id = 0; },
+      [](JoinToken& t) { t.membership.generation = 0; },
+      [](JoinToken& t) { t.membership.shard = 0; },
+      [](JoinToken& t) { t.membership.voters = {2, 1, 3}; },
+      [](JoinToken& t) { t.membership.members[1].disk_id = 0; },
+      [](JoinToken& t) { t.membership.members[1].raft_host = "0.0.0.0"; },
+      [](JoinToken& t) { t.commands.emplace_back(); },
   };
-  const Ticket good = *Found(Blanks(3));
+  const JoinToken good = *Bootstrap(UninitializedNodes(3));
   EXPECT_TRUE(Decode<Request>(Encode(Request(Adopt{good}))));
   for (size_t i = 0; i < faults.size(); ++i) {
-    Ticket bad = good;
+    JoinToken bad = good;
     faults[i](bad);
     EXPECT_FALSE(Decode<Request>(Encode(Request(Adopt{bad})))) << i;
   }
@@ -88,28 +88,28 @@ TEST_F(IdentityTest, CorruptReplyDoesNotCrashPlanning) {
       std::string bytes = good;
       bytes[at] = byte;
       nodes[0].view = Decode<NodeView>(bytes);
-      (void)CanGoOn(nodes, {});
+      (void)CanContinue(nodes, {});
       const Result<RecoveryPlan> plan = PlanRecovery({}, nodes, *this);
       EXPECT_TRUE(!plan.ok() || plan->record.Valid()) << at;
     }
   }
 }
 
-TEST_F(IdentityTest, FoundersMustReachEachOther) {
-  std::vector<Surveyed> nodes = Blanks(3);
+TEST_F(IdentityTest, InitialMembersMustReachEachOther) {
+  std::vector<Surveyed> nodes = UninitializedNodes(3);
   nodes[1].view->self.raft_host = "127.0.0.1";
-  EXPECT_EQ(Found(nodes).status().code(), StatusCode::kInvalidArgument);
+  EXPECT_EQ(Bootstrap(nodes).status().code(), StatusCode::kInvalidArgument);
   nodes[1] = nodes[0];
-  EXPECT_EQ(Found(nodes).status().code(), StatusCode::kInvalidArgument);
+  EXPECT_EQ(Bootstrap(nodes).status().code(), StatusCode::kInvalidArgument);
 }
 
-TEST_F(IdentityTest, FoundersGetDistinctIdsAndLimitedVotes) {
-  std::vector<Surveyed> nodes = Blanks(4);
+TEST_F(IdentityTest, InitialMembersGetDistinctIdsAndLimitedVotes) {
+  std::vector<Surveyed> nodes = UninitializedNodes(4);
   for (Surveyed& node : nodes) {
     node.view->self.id = 1;
     node.view->peers.voters_max = 3;
   }
-  const raft::Membership group = Found(nodes)->membership;
+  const raft::Membership group = Bootstrap(nodes)->membership;
   EXPECT_THAT(group.voters, ElementsAre(1, 2, 3));
   EXPECT_THAT(group.learners, ElementsAre(4));
 }
@@ -121,9 +121,9 @@ TEST_F(IdentityTest, JointConfigurationNeedsBothMajorities) {
     node.view->membership.voters_outgoing = {1, 4, 5};
   }
   nodes.pop_back();
-  EXPECT_TRUE(CanGoOn(nodes, {}));
+  EXPECT_TRUE(CanContinue(nodes, {}));
   nodes.pop_back();
-  EXPECT_FALSE(CanGoOn(nodes, {}));
+  EXPECT_FALSE(CanContinue(nodes, {}));
 }
 
 }  // namespace

@@ -11,7 +11,7 @@
 namespace kiwi::raft {
 namespace {
 
-constexpr uint64_t kSealedIncarnation = 7;
+constexpr uint64_t kSealedDiskId = 7;
 
 std::shared_ptr<storage::Keyring> TestKeyring(std::initializer_list<char> digits) {
   std::string text;
@@ -27,7 +27,7 @@ Entry SecretEntry(LogIndex index) {
 
 Entry SealedSecret(EntrySealer& sealer) {
   Entry entry = SecretEntry(5);
-  EXPECT_TRUE(sealer.Seal(kSealedIncarnation, {&entry, 1}).ok());
+  EXPECT_TRUE(sealer.Seal(kSealedDiskId, {&entry, 1}).ok());
   return entry;
 }
 
@@ -45,11 +45,11 @@ TEST(EntryCipher, AlteredAndMovedEntriesAreRefused) {
   const auto keys = TestKeyring({'a'});
   EntrySealer sealer(keys.get());
   const Entry sealed = SealedSecret(sealer);
-  const auto unseal = [&](Entry entry, uint64_t incarnation = kSealedIncarnation) {
-    return EntryUnsealer(keys.get()).Unseal(incarnation, &entry).code();
+  const auto unseal = [&](Entry entry, uint64_t disk_id = kSealedDiskId) {
+    return EntryUnsealer(keys.get()).Unseal(disk_id, &entry).code();
   };
   ASSERT_EQ(unseal(sealed), StatusCode::kOk);
-  EXPECT_EQ(unseal(sealed, kSealedIncarnation + 1), StatusCode::kCorruption);
+  EXPECT_EQ(unseal(sealed, kSealedDiskId + 1), StatusCode::kCorruption);
   EXPECT_EQ(unseal({2, 5, sealed.type, sealed.data}), StatusCode::kCorruption);
   EXPECT_EQ(unseal({1, 6, sealed.type, sealed.data}), StatusCode::kCorruption);
   EXPECT_EQ(unseal(SecretEntry(5)), StatusCode::kCorruption);

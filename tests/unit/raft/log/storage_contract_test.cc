@@ -98,7 +98,7 @@ class StorageContract : public ::testing::TestWithParam<Kind> {
     const InitialState state = *log().GetInitialState();
     text += "| " + std::to_string(state.hard_state.term) + "," +
             std::to_string(state.hard_state.vote) + "," + std::to_string(state.hard_state.commit);
-    text += "|" + state.state_dir + "|" + std::to_string(state.incarnation);
+    text += "|" + state.state_dir + "|" + std::to_string(state.disk_id);
     const SnapshotMeta snapshot = *log().GetSnapshot();
     text += "| " + std::to_string(snapshot.index) + ":" + std::to_string(snapshot.term);
     for (const Membership& conf : {state.membership, snapshot.membership}) {
@@ -432,15 +432,15 @@ TEST_P(StorageContract, RecordsStateDirectoryWithSnapshot) {
   EXPECT_EQ(log().GetInitialState()->state_dir, staged);
 }
 
-TEST_P(StorageContract, KeepsItsIncarnation) {
-  EXPECT_EQ(log().GetInitialState()->incarnation, 0u);
-  const uint64_t incarnation = 0xfedcba9876543210;
+TEST_P(StorageContract, KeepsItsDiskId) {
+  EXPECT_EQ(log().GetInitialState()->disk_id, 0u);
+  const uint64_t disk_id = 0xfedcba9876543210;
   LogBatch batch;
-  batch.incarnation = &incarnation;
+  batch.disk_id = &disk_id;
   ASSERT_TRUE(log().Write(batch).ok());
   ASSERT_TRUE(log().Append(Range(1, 6, 1)).ok());
   ASSERT_TRUE(log().ApplySnapshot(Snap(20, 3)).ok());
-  EXPECT_EQ(log().GetInitialState()->incarnation, incarnation);
+  EXPECT_EQ(log().GetInitialState()->disk_id, disk_id);
 }
 
 TEST_P(StorageContract, RefusedBatchChangesNothing) {

@@ -109,7 +109,7 @@ class Names final : public StateMachine {
       if (reader.kind() == RecordKind::kOrigin) {
         const Origin origin = reader.origin();
         if (!ours_possible || origin.node != id_) continue;
-        Proposal* own = forwarded_->TakeForwarded(origin.incarnation, origin.sequence);
+        Proposal* own = forwarded_->TakeForwarded(origin.run_id, origin.sequence);
         if (own == nullptr) continue;
         KIWI_RETURN_IF_ERROR(Note(in.substr(0, origin.length), false));
         in.remove_prefix(origin.length);

@@ -9,7 +9,7 @@
 namespace kiwi::raft {
 namespace {
 
-constexpr uint64_t kIncarnation = 0x1122334455667788;
+constexpr uint64_t kRunId = 0x1122334455667788;
 
 class ForwardedWrite final : public Proposal {
  public:
@@ -33,14 +33,14 @@ std::string Set(const char* key) {
   return record;
 }
 
-std::string Forward(const std::vector<Proposal*>& writes, uint64_t incarnation = kIncarnation) {
+std::string Forward(const std::vector<Proposal*>& writes, uint64_t run_id = kRunId) {
   std::vector<SequencedProposal> numbered;
   for (Proposal* const write : writes) numbered.push_back({numbered.size() + 1, write});
-  return EncodeForward(incarnation, /*term=*/7, numbered);
+  return EncodeForward(run_id, /*term=*/7, numbered);
 }
 
 ForwardAnswer RefusalOf(const std::string& message) {
-  return DecodeForwardAnswer(RemoteProposal::RefusalOf(message), kIncarnation);
+  return DecodeForwardAnswer(RemoteProposal::RefusalOf(message), kRunId);
 }
 
 Result<std::vector<RemoteProposal*>> Decode(const std::string& message,
@@ -101,7 +101,7 @@ TEST(Forwarding, ChecksEachWriteSeparately) {
   (*read)[0]->Release();
   (*read)[1]->Failed(ProposalError::kRefused);
   (*read)[2]->Release();
-  const auto refusals = DecodeForwardAnswer(answer, kIncarnation).refusals;
+  const auto refusals = DecodeForwardAnswer(answer, kRunId).refusals;
   ASSERT_EQ(refusals.size(), 1u);
   EXPECT_EQ(refusals[0].sequence, 2u);
   EXPECT_EQ(refusals[0].error, ProposalError::kRefused);
@@ -128,7 +128,7 @@ TEST(Forwarding, RefusalOfTruncatedMessageIsIncomplete) {
 
 TEST(Forwarding, IgnoresAnswersToEarlierProcess) {
   ForwardedWrite write(Set("a"));
-  const ForwardAnswer answer = RefusalOf(Forward({&write}, kIncarnation + 1));
+  const ForwardAnswer answer = RefusalOf(Forward({&write}, kRunId + 1));
   EXPECT_TRUE(answer.refusals.empty());
   EXPECT_FALSE(answer.incomplete);
 }
@@ -138,7 +138,7 @@ TEST(Forwarding, DamagedAnswerIsIncomplete) {
   ForwardedWrite second(Set("b"));
   std::string bytes = RemoteProposal::RefusalOf(Forward({&first, &second}));
   bytes.pop_back();
-  const ForwardAnswer answer = DecodeForwardAnswer(bytes, kIncarnation);
+  const ForwardAnswer answer = DecodeForwardAnswer(bytes, kRunId);
   EXPECT_EQ(answer.refusals.size(), 1u);
   EXPECT_TRUE(answer.incomplete);
 }

@@ -71,7 +71,7 @@ TEST_F(ProposalTrackerTest, LostEntriesComeBackOldestFirst) {
 
 // The check before an append would refuse the write as well, but only after its wait in the queue.
 TEST_F(ProposalTrackerTest, ForwardOfAnotherTermIsRefusedAtReceipt) {
-  const Origin origin{.node = kPeer, .incarnation = 7, .sequence = 1};
+  const Origin origin{.node = kPeer, .run_id = 7, .sequence = 1};
   tracker_.OnLeaderChanged(2, kSelf, 0);
   EXPECT_EQ(tracker_.OnReceived(origin, 1), ProposalTracker::Verdict::kNotLeader);
   EXPECT_EQ(tracker_.OnReceived(origin, 2), ProposalTracker::Verdict::kAccept);

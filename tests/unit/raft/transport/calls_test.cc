@@ -56,7 +56,7 @@ class CallsTest : public ::testing::Test {
   Transport tool_{Unbound(), nullptr};
 };
 
-TEST_F(CallsTest, ToolReachesEachServiceOfABlankNode) {
+TEST_F(CallsTest, ToolReachesEachServiceOfAnUninitializedNode) {
   node_.transport->calls().SetCallee(CallService::kShards, &shards_);
   node_.Start(/*cluster=*/0);
   const Outcome outcome = Call(tool_, node_, CallService::kIdentity);

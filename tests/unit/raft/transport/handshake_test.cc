@@ -146,7 +146,7 @@ TEST(Members, AreToldWhenTheyWereRemoved) {
 TEST(Members, CopyOfADiskIsRefusedWhileTheOriginalRuns) {
   const auto disk_at = [](int port) {
     return [port](TransportOptions& o) {
-      o.incarnation = 22;
+      o.disk_id = 22;
       o.announced_port = port;
     };
   };
@@ -165,23 +165,23 @@ TEST(Members, CopyOfADiskIsRefusedWhileTheOriginalRuns) {
   EXPECT_TRUE(Eventually([&] { return copy.Up(1); })) << "now it is a member that has moved";
 }
 
-TEST(Members, AreIdentifiedByIncarnation) {
-  TestNode a(1, [](TransportOptions& o) { o.incarnation = 11; });
-  TestNode b(2, [](TransportOptions& o) { o.incarnation = 22; });
+TEST(Members, AreIdentifiedByDiskId) {
+  TestNode a(1, [](TransportOptions& o) { o.disk_id = 11; });
+  TestNode b(2, [](TransportOptions& o) { o.disk_id = 22; });
   a.Start();
   b.Start();
   Introduce({&a, &b});
-  const PeerIdentity expected{.cluster_id = kCluster, .id = 2, .incarnation = 22};
+  const PeerIdentity expected{.cluster_id = kCluster, .id = 2, .disk_id = 22};
   EXPECT_EQ(a.recorder.identity(2), expected);
 
   PeerAddress known = b.address();
-  known.incarnation = 22;
+  known.disk_id = 22;
   a.transport->SetPeers({known});
   a.transport->Send(Heartbeat(1, 2, 1));
   EXPECT_TRUE(Eventually([&] { return b.recorder.message_count() == 1; }));
   EXPECT_EQ(a.stats(2).reconnects, 0u) << "it is the log that was there before";
 
-  known.incarnation = 23;
+  known.disk_id = 23;
   a.transport->SetPeers({known});
   EXPECT_TRUE(Eventually([&] { return b.recorder.told_count() > 0; }));
   EXPECT_EQ(b.recorder.told(), 1u);

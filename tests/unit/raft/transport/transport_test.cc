@@ -97,7 +97,7 @@ TEST(Transport, HeartbeatsOvertakeLargeAppend) {
 TEST(Transport, LimitsUnprocessedDataPerPeer) {
   constexpr size_t kBytes = 64 << 20;
   std::atomic<bool> busy{false};
-  std::atomic<bool> go_on{false};
+  std::atomic<bool> proceed{false};
   const auto options = [](TransportOptions& o) {
     o.window_bytes = 1 << 20;
     o.link_timeout_ms = 600'000;  // b answers no ping while its loop is busy.
@@ -106,7 +106,7 @@ TEST(Transport, LimitsUnprocessedDataPerPeer) {
   TestNode b(2, options);
   b.recorder.on_service = [&](NodeId, ServiceKind, const std::string&) {  // on its loop
     busy = true;
-    EXPECT_TRUE(Eventually([&] { return go_on.load(); }));
+    EXPECT_TRUE(Eventually([&] { return proceed.load(); }));
   };
   a.Start();
   b.Start();
@@ -120,7 +120,7 @@ TEST(Transport, LimitsUnprocessedDataPerPeer) {
       << "heartbeats do not wait";
   EXPECT_GT(a.stats(2).bytes_queued, kBytes - (4 << 20));
 
-  go_on = true;
+  proceed = true;
   ASSERT_TRUE(Eventually([&] { return b.recorder.message_count() == 2; }));
   const std::vector<Message> messages = b.recorder.messages();
   EXPECT_EQ(messages[0].type, MessageType::kHeartbeat);

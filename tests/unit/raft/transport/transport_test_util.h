@@ -236,11 +236,10 @@ class RawPeer {
   // Runs the whole handshake. Returns kWelcome, kRefuse with its reason, or the result of Next().
   std::pair<FrameType, std::string> Greet(NodeId from, NodeId to, uint64_t cluster = kCluster,
                                           StreamKind stream = StreamKind::kMessages,
-                                          const std::string& secret = "",
-                                          uint64_t incarnation = 0) {
+                                          const std::string& secret = "", uint64_t disk_id = 0) {
     const std::vector<std::string> secrets = {secret};
     Handshake handshake(Handshake::Side::kDialer, secrets, to);
-    const PeerIdentity self{.cluster_id = cluster, .id = from, .incarnation = incarnation};
+    const PeerIdentity self{.cluster_id = cluster, .id = from, .disk_id = disk_id};
     SendFrame(FrameType::kHello, handshake.Write(FrameType::kHello));
     for (const FrameType awaited : {FrameType::kChallenge, FrameType::kProof}) {
       const auto answer = Next();

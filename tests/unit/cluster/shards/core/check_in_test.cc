@@ -51,29 +51,29 @@ TEST_F(CheckInTest, WitnessIsTheFirstOrTheLowestOtherShard) {
   EXPECT_EQ(WitnessOf(2, {}), 1U);
 }
 
-TEST_F(CheckInTest, ShardThatLacksAMigrationIsBehind) {
+TEST_F(CheckInTest, ShardThatLacksAMigrationNeedsRecovery) {
   const std::vector<ShardState> older = shards_;
   HandOver(one_, two_, {0, 9});
   EXPECT_EQ(Judge(Of(two_), Of(one_)).state, State::kServing);
-  EXPECT_EQ(Judge(Of(older[0]), Of(two_)).state, State::kBehind);
-  EXPECT_EQ(Judge(Of(older[1]), Of(one_)).state, State::kBehind);
+  EXPECT_EQ(Judge(Of(older[0]), Of(two_)).state, State::kNeedsRecovery);
+  EXPECT_EQ(Judge(Of(older[1]), Of(one_)).state, State::kNeedsRecovery);
   EXPECT_EQ(Judge(Of(older[2]), Of(one_)).state, State::kServing);
 }
 
-TEST_F(CheckInTest, ShardIsBehindOnlyForUsersVersionItOnceHad) {
+TEST_F(CheckInTest, ShardNeedsRecoveryOnlyForUsersVersionItOnceHad) {
   Standing newer = Of(two_);
   newer.shard.users_version = 5;
-  EXPECT_EQ(Judge(Of(one_), newer).state, State::kBehind);
+  EXPECT_EQ(Judge(Of(one_), newer).state, State::kNeedsRecovery);
   Standing first = Of(one_);
   first.shard.users_version = 5;
   EXPECT_EQ(Judge(Of(two_), first).state, State::kServing);
   first.state.directory.Put(newer.shard);
-  EXPECT_EQ(Judge(Of(two_), first).state, State::kBehind);
+  EXPECT_EQ(Judge(Of(two_), first).state, State::kNeedsRecovery);
 }
 
-TEST_F(CheckInTest, OlderGenerationIsBarredAndUnlistedShardWaits) {
+TEST_F(CheckInTest, OlderGenerationIsFencedAndUnlistedShardWaits) {
   one_.directory.Put(DescribeShard(Recovered(2)));
-  EXPECT_EQ(Judge(Of(two_), Of(one_)).state, State::kBarred);
+  EXPECT_EQ(Judge(Of(two_), Of(one_)).state, State::kFenced);
   EXPECT_EQ(Judge(Of(shards_[2]), Of(ListedShards(2)[0])).state, State::kWaiting);
 }
 
@@ -88,7 +88,7 @@ TEST_F(CheckInTest, AnotherRunOfTheLeaderIsACopy) {
     return JudgeCopies(subject, one_.directory, {&found, 1}).state;
   };
   EXPECT_EQ(judge(1, subject.run), State::kServing);
-  EXPECT_EQ(judge(1, 5), State::kBarred);
+  EXPECT_EQ(judge(1, 5), State::kFenced);
   EXPECT_EQ(judge(4, 5), State::kServing);
 }
 
@@ -146,7 +146,7 @@ TEST_F(CheckInTest, SettledSlotsOutrankAnAbandonedHistory) {
   BeginGeneration(one_, *PlanGeneration(Recovered(1), shards_, {}, {}));
   ASSERT_TRUE(ApplyDirectoryChange(one_, SettleSlots{}).ok());
   EXPECT_FALSE(one_.HasForgotten(abandoned[1].directory.slots));
-  EXPECT_EQ(Judge(Of(abandoned[1]), Of(one_)).state, State::kBehind);
+  EXPECT_EQ(Judge(Of(abandoned[1]), Of(one_)).state, State::kNeedsRecovery);
 
   for (const ShardId id : {1U, 2U, 3U}) {
     ShardState donor = abandoned[id - 1];
@@ -169,7 +169,7 @@ TEST_F(CheckInTest, FirstShardDecidesBetweenEqualEpochs) {
   HandOver(forgotten, three, {0, 0});
   HandOver(one_, two_, {0, 0});
   EXPECT_EQ(Judge(Of(two_), Of(one_)).state, State::kServing);
-  EXPECT_EQ(Judge(Of(three), Of(one_)).state, State::kBehind);
+  EXPECT_EQ(Judge(Of(three), Of(one_)).state, State::kNeedsRecovery);
   BeginGeneration(three, *PlanGeneration(Recovered(3), shards_, {}, {}));
   EXPECT_FALSE(three.owned.Contains(0) || three.HasForgotten(one_.directory.slots));
 }

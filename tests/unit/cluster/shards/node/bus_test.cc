@@ -112,7 +112,7 @@ TEST_F(BusTest, PassesOnTheErrorOfAHandler) {
   EXPECT_EQ(result.get().status().ToString(), Status(StatusCode::kNoSpace, "full").ToString());
 }
 
-TEST_F(BusTest, RefusesOtherClustersAndBlankNodeServesOnlySpareState) {
+TEST_F(BusTest, RefusesOtherClustersAndUninitializedNodeServesOnlySpareState) {
   b_.self.Join(kTestCluster + 1, 1);
   ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kConfig, "another cluster");
   b_.self.Join(0, 1);

@@ -30,7 +30,7 @@ class FakeSelf final : public Self {
   }
   uint64_t id() const override { return id_; }
   uint64_t leader() const override { return leadership().node; }
-  bool barred() const override { return false; }
+  bool fenced() const override { return false; }
   Group group() const override {
     MutexLock lock(mu_);
     return group_;

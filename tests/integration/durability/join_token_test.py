@@ -54,7 +54,7 @@ def failed_restart(node):
     node.file.write_text("")
 
 
-def leave_ticket_pending(node, *flags):
+def leave_token_pending(node, *flags):
     words, env = on_raft_ports([node], "--timeout", 1, "recover", "--yes", *flags)
     with failed_restart(node):
         assert "has begun" in ctl(*words, env=env).stderr
@@ -92,7 +92,7 @@ def test_a_recovery_survives_a_kill_at_each_sync(tmp_path, engine, source):
         node.stop()
         shutil.rmtree(log)
         await_state(node.start(wait=False), "behind")
-    leave_ticket_pending(node, *flags)
+    leave_token_pending(node, *flags)
     write_keys(keys, new_key(), old_key)
     kill_at_each_sync(node, tmp_path)
 
@@ -102,7 +102,7 @@ def test_a_recovery_survives_a_kill_at_each_sync(tmp_path, engine, source):
     assert not (node.folder / "staged").exists()
 
 
-def test_the_data_that_a_ticket_has_replaced_can_be_salvaged(start_node, tmp_path):
+def test_the_data_that_a_join_token_has_replaced_can_be_salvaged(start_node, tmp_path):
     node = start_node({"raft.log-dir": tmp_path / "log"})
     fill(node)
     recover([node], "--empty")
@@ -128,21 +128,21 @@ def test_a_donor_without_room_stays_up_and_continues_with_it(tmp_path, start_nod
     ok(source.command("SET", "large", chance.randbytes(4 << 20)))
     succeeded(ctl("backup", tmp_path / "backup", node=source))
     node = ConfiguredServer("", {"raft.snapshot-bytes": "4mb"}).start()  # Segments then have 1 MB.
-    leave_ticket_pending(node, "--from", tmp_path / "backup")
+    leave_token_pending(node, "--from", tmp_path / "backup")
     node.start(wait=False, command=["prlimit", f"--fsize={2 << 20}", *node.command_line()])
     assert "File too large" in await_state(node, "behind")
     node.stop()
     assert data(node.start()) == [b"1", b"1"]
 
 
-def test_a_backup_is_not_ignored_beside_a_ticket(tmp_path):
+def test_a_backup_is_not_ignored_beside_a_join_token(tmp_path):
     node = ConfiguredServer("").start()
     succeeded(ctl("backup", tmp_path / "backup", node=node))
-    leave_ticket_pending(node, "--empty")
+    leave_token_pending(node, "--empty")
     assert "empty data directory" in node.refused_start([*node.command_line(), "--restore-from", tmp_path / "backup"])
 
 
-def test_a_founder_does_not_take_the_log_folder_of_another(tmp_path):
+def test_an_initial_member_does_not_take_the_log_folder_of_another(tmp_path):
     cluster = Cluster({"raft.bootstrap": "no"})
     first, second, third = cluster.servers
     first.args["raft.log-dir"] = tmp_path / "log"
@@ -158,7 +158,7 @@ def test_a_founder_does_not_take_the_log_folder_of_another(tmp_path):
 
 
 @pytest.mark.parametrize("slip", ["no-such-option yes", "raft.node-id 7", "metrics.tls yes\ntls-cert-file /dev/null"])
-def test_a_blank_node_takes_no_ticket_that_it_could_not_carry_out(slip):
+def test_an_uninitialized_node_refuses_a_join_token_that_it_could_not_use(slip):
     first = create([Server({"raft.port": free_port()}).start(wait=False)])
     node = ConfiguredServer("", {"raft.port": free_port()})
     await_state(node.start(wait=False), "blank")
@@ -178,7 +178,7 @@ def lose_identity(node, damaged):
 
 
 @pytest.mark.parametrize("damaged", [False, True])
-def test_a_member_without_its_identity_is_behind_until_it_is_replaced(start_cluster, damaged):
+def test_a_member_without_its_identity_needs_recovery_until_it_is_replaced(start_cluster, damaged):
     cluster = start_cluster(STEADY)
     leader, node = cluster.leader(), cluster.followers()[0]
     fill(leader)
@@ -211,7 +211,7 @@ def test_a_single_node_with_a_damaged_label_is_recovered(start_node):
     assert list(node.folder.glob("quarantine/1/log/*.segment"))
 
 
-def test_a_client_that_connects_before_the_founding_keeps_its_connection():
+def test_a_client_that_connects_before_the_bootstrap_keeps_its_connection():
     def connect():
         with contextlib.suppress(ConnectionError):
             return server.client()

@@ -10,9 +10,9 @@
 namespace kiwi::raft {
 namespace {
 
-class FoundingTest : public ::testing::Test {
+class BootstrapTest : public ::testing::Test {
  protected:
-  void Found(LogIndex last) {
+  void Bootstrap(LogIndex last) {
     first_ = {.voters = {1, 2, 3}, .index = last, .cluster_id = 7, .generation = 2};
     for (LogIndex i = 1; i <= last; ++i) donor_log().Append({{.term = 1, .index = i}});
     donor_log().SetHardState({.term = 1, .commit = last});
@@ -63,31 +63,31 @@ class FoundingTest : public ::testing::Test {
   std::array<std::unique_ptr<Core>, 3> cores_;
 };
 
-TEST_F(FoundingTest, DonorWithOneEntryIsElectedAndSendsASnapshot) {
-  Found(1);
+TEST_F(BootstrapTest, DonorWithOneEntryIsElectedAndSendsASnapshot) {
+  Bootstrap(1);
   ExpectToBeginWithSnapshotAt(1);
 }
 
-TEST_F(FoundingTest, SnapshotOfTheOldGenerationIsNotSent) {
-  Found(5);
+TEST_F(BootstrapTest, SnapshotOfTheOldGenerationIsNotSent) {
+  Bootstrap(5);
   donor_log().CreateSnapshot(4, {.voters = {1}, .cluster_id = 7, .generation = 1});
   ExpectToBeginWithSnapshotAt(5);
 }
 
-TEST_F(FoundingTest, SnapshotOfAClonedClusterIsNotSent) {
-  Found(5);
+TEST_F(BootstrapTest, SnapshotOfAClonedClusterIsNotSent) {
+  Bootstrap(5);
   donor_log().CreateSnapshot(4, {.voters = {1}, .cluster_id = 6, .generation = 2});
   ExpectToBeginWithSnapshotAt(5);
 }
 
-TEST_F(FoundingTest, PartialSnapshotOfDonorIsNotSent) {
-  Found(5);
+TEST_F(BootstrapTest, PartialSnapshotOfDonorIsNotSent) {
+  Bootstrap(5);
   donor_log().CreateSnapshot(3, first_);
   ExpectToBeginWithSnapshotAt(5);
 }
 
-TEST_F(FoundingTest, NodeWithoutRolesIsPassive) {
-  Found(1);
+TEST_F(BootstrapTest, NodeWithoutRolesIsPassive) {
+  Bootstrap(1);
   for (int tick = 0; tick < 100; ++tick) core(2).Tick();
   EXPECT_FALSE(core(2).HasReady());
 }
@@ -115,8 +115,8 @@ TEST(Retire, OnlyVoterLosesItsLeaseAndCommitsNothingMore) {
   EXPECT_EQ(core->commit_index(), 1U);
 }
 
-TEST_F(FoundingTest, RetiredNodesElectNobody) {
-  Found(1);
+TEST_F(BootstrapTest, RetiredNodesElectNobody) {
+  Bootstrap(1);
   core(2).Retire();
   core(3).Retire();
   Run();

@@ -33,7 +33,7 @@ def lose_majority(cluster):
     return survivor, *lost
 
 
-def test_one_command_goes_on_with_the_survivor_and_bars_old_disks(start_cluster):
+def test_one_command_recovers_from_the_survivor_and_fences_old_disks(start_cluster):
     cluster = start_cluster(STEADY)
     cluster_id = cluster.leader().status()["cluster_id"]
     survivor, (first, second) = cluster.wait_serving(), cluster.followers()
@@ -67,7 +67,7 @@ def test_one_command_goes_on_with_the_survivor_and_bars_old_disks(start_cluster)
 
 
 @pytest.mark.parametrize("line", ["raft.initial-members", "raft.join"])
-def test_wiped_members_found_no_second_cluster_beside_the_survivor(cluster, line):
+def test_wiped_members_bootstrap_no_second_cluster_beside_the_survivor(cluster, line):
     survivor, *lost = lose_majority(cluster)
     if line == "raft.join":
         for server in cluster.servers:
@@ -174,22 +174,22 @@ def test_a_single_node_with_a_damaged_log_goes_on_from_its_checkpoint(node):
     assert node.command("MGET", "saved", "later") == [b"1", None]
 
 
-@pytest.mark.parametrize("blank", [False, True])
-def test_a_job_does_not_recover_beside_silent_members(start_cluster, tmp_path, blank):
+@pytest.mark.parametrize("uninitialized", [False, True])
+def test_a_job_does_not_recover_beside_silent_members(start_cluster, tmp_path, uninitialized):
     """The silent members may hold the generation that the job's last run began."""
     cluster = start_cluster({"raft.bootstrap": "no"})
     succeeded(ctl("backup", tmp_path / "backup", node=cluster.leader()))
     for server in cluster.servers:
         server.kill()
     survivor = cluster.servers[0]
-    wipe(survivor) if blank else survivor.start(wait=False)
+    wipe(survivor) if uninitialized else survivor.start(wait=False)
     wait_until("it listens", survivor.status)
     for named in ([survivor], cluster.servers):
         result = try_recover(named, "--from", tmp_path / "backup", "--generation", 1, "--yes")
         assert "may have ended" in refusal(result)
 
 
-def test_create_founds_once_with_a_record(start_cluster, tmp_path):
+def test_create_bootstraps_once_with_a_record(start_cluster, tmp_path):
     cluster, record = start_cluster({"raft.bootstrap": "no"}), tmp_path / "record"
 
     def create(*args, seconds=30):
@@ -232,7 +232,7 @@ def test_a_wiped_member_starts_no_empty_rival_of_its_silent_peers(cluster):
     assert "no node knows the cluster" in refusal(try_recover([first], "--empty", "--yes"))
 
 
-def test_blank_nodes_lead_no_recovery_to_a_cluster_that_only_calls_them(cluster):
+def test_uninitialized_nodes_lead_no_recovery_to_a_cluster_that_only_calls_them(cluster):
     leader, (gone, _) = cluster.wait_serving(), cluster.followers()
     gone.args["raft.initial-members"] = f"{gone.id}@127.0.0.1:{gone.raft_port}"
     gone.args["raft.bootstrap"] = "no"
