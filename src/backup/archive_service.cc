@@ -94,7 +94,7 @@ void ArchiveService::SetArchived(raft::LogIndex index) {
 
 Status ArchiveService::CheckGeneration(uint64_t generation) const {
   if (node_.membership().generation == generation) return {};
-  return {StatusCode::kConfig, "the archive belongs to another cluster or generation"};
+  return {StatusCode::kMismatch, "the archive belongs to another cluster or generation"};
 }
 
 Result<ArchivePiece> ArchiveService::Fetch(uint64_t generation, raft::LogIndex index) {
@@ -108,7 +108,7 @@ Result<ArchivePiece> ArchiveService::Fetch(uint64_t generation, raft::LogIndex i
                             storage::KeyName(engine_.keys().current()));
   if (index > status.last_index) {
     if (!piece.leads || !node_.ReadAllowed()) return piece;  // Another node may have the entry.
-    return Status(StatusCode::kConfig,
+    return Status(StatusCode::kMismatch,
                   fmt::format("the log ends before entry {} of the archive, so the cluster has "
                               "lost committed writes. Archive into a new directory",
                               index));

@@ -30,7 +30,7 @@ class ArchiveService {
   ArchiveService(request::Engine* engine, Clock* clock);
 
   // Fetch and Mark record that the archive reaches `index`, so that compaction keeps the later entries for a while.
-  // Fetch also returns the next entries. Both return kConfig if the archive is not from this node's log history.
+  // Fetch also returns the next entries. Both return kMismatch if the archive is not from this node's log history.
   Result<ArchivePiece> Fetch(uint64_t generation, raft::LogIndex index) KIWI_EXCLUDES(mu_);
   Status Mark(uint64_t generation, raft::LogIndex index) KIWI_EXCLUDES(mu_);
   Status Forget() KIWI_EXCLUDES(mu_);

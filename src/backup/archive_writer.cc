@@ -43,7 +43,7 @@ Status Writer::Follow(const raft::Membership& group) {
   if (group.generation == manifest_.generation) return {};
   if (manifest_.generation != 0) {
     if (group.cluster_id != manifest_.cluster_id || group.shard != manifest_.shard) {
-      return {StatusCode::kConfig,
+      return {StatusCode::kMismatch,
               dir_ + " belongs to another cluster or shard: archive into a new directory"};
     }
     if (group.generation < manifest_.generation)
@@ -80,7 +80,7 @@ Status Writer::Append(std::string_view bytes) {
   KIWI_ASSIGN_OR_RETURN(const Frame frame, ParseFrame(bytes));
   const FrameHead& head = frame.head;
   if (!Continues(head, manifest_)) {
-    return {StatusCode::kConfig,
+    return {StatusCode::kMismatch,
             fmt::format("the cluster has another entry {} than the archive, so it has lost "
                         "committed writes. Keep {}, and archive into a new directory",
                         manifest_.last_index, dir_)};

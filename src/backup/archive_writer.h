@@ -23,12 +23,12 @@ class Writer {
 
   // Makes this the archive of the cluster with membership `group`. If a recovery has changed Membership::generation,
   // the existing files move to a subfolder; the next call completes a move that a crash has interrupted. Returns
-  // kConfig for another cluster or shard, and kBusy if `group` has an older generation than the archive.
+  // kMismatch for another cluster or shard, and kBusy if `group` has an older generation than the archive.
   Status Follow(const raft::Membership& group);
   // Lets the next frame begin after `index`. Call this for a new archive, and to leave a gap.
   // The position is stored only with the next frame or backup, because a power cut may still undo entry `index`.
   void ContinueAt(raft::LogIndex index);
-  // Stores a result of EncodeFrame. Returns kConfig unless it continues the history of the archive.
+  // Stores a result of EncodeFrame. Returns kMismatch unless it continues the history of the archive.
   Status Append(std::string_view bytes);
 
   // Returns the path at which the caller must store a durable backup before it calls AddBackup.

@@ -149,7 +149,7 @@ bool ArchivePositionArgs(Context& ctx, uint64_t* generation, uint64_t* index) {
 }
 
 void ReplyArchiveError(Context& ctx, const Status& error) {
-  const char* const code = error.code() == StatusCode::kConfig ? "MISMATCH " : "TRYAGAIN ";
+  const char* const code = error.code() == StatusCode::kMismatch ? "MISMATCH " : "TRYAGAIN ";
   ctx.reply.Error(code + std::string(error.message()));
 }
 

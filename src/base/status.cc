@@ -1,6 +1,11 @@
 #include "base/status.h"
 
 namespace kiwi {
+namespace {
+
+constexpr StatusCode kLastWireCode = StatusCode::kAborted;
+
+}  // namespace
 
 std::string_view StatusCodeName(StatusCode code) {
   switch (code) {
@@ -38,8 +43,23 @@ std::string_view StatusCodeName(StatusCode code) {
       return "Network";
     case StatusCode::kAborted:
       return "Aborted";
+    case StatusCode::kUnknownOutcome:
+      return "UnknownOutcome";
+    case StatusCode::kFailedPrecondition:
+      return "FailedPrecondition";
+    case StatusCode::kMismatch:
+      return "Mismatch";
   }
   return "Unknown";
+}
+
+StatusCode ToWireCode(StatusCode code) {
+  if (code <= kLastWireCode) return code;
+  return code == StatusCode::kMismatch ? StatusCode::kConfig : StatusCode::kAborted;
+}
+
+StatusCode FromWireCode(StatusCode code) {
+  return code <= kLastWireCode ? code : StatusCode::kSerialization;
 }
 
 Status::Status(StatusCode code, std::string message) {

@@ -12,28 +12,40 @@
 
 namespace kiwi {
 
+// Programs decide by the code of an error, never by its message.
 enum class StatusCode : unsigned char {
-  kOk,
-  kNotFound,
-  kInvalidArgument,    // the caller's input is wrong; the message says what is allowed
-  kCorruption,         // stored bytes fail their checksum or do not decode
-  kIo,                 // the disk failed; the effect of the operation is unknown
-  kNoSpace,            // the disk is full; like kIo, but ends when space is freed
-  kBusy,               // a limit was reached; try again later
-  kUnavailable,        // Raft: the wanted entry or snapshot is not (yet) here
-  kCompacted,          // Raft: the index precedes the first retained entry
-  kSnapshotOutOfDate,  // Raft: the snapshot is older than what the log already covers
-  kSnapshotTemporarilyUnavailable,
-  kNotLeader,
-  kNoQuorum,
-  kConfig,
-  kSerialization,
-  kNetwork,
-  kAborted,
+  // Nodes send these numbers to each other (docs/formats.md), so they must never change.
+  kOk = 0,
+  kNotFound = 1,           // The named file, key or object does not exist.
+  kInvalidArgument = 2,    // The request is refused; repeating it unchanged does not help.
+  kCorruption = 3,         // Bytes fail their checksum, or are malformed.
+  kIo = 4,                 // The disk failed; the effect of the operation is unknown.
+  kNoSpace = 5,            // The disk is full; like kIo, but ends when space is freed.
+  kBusy = 6,               // A limit or other work is in the way; try again later.
+  kUnavailable = 7,        // A node, resource or log entry that is needed is not available now.
+  kCompacted = 8,          // Raft: the index precedes the first retained entry.
+  kSnapshotOutOfDate = 9,  // Raft: the snapshot is older than what the log already covers.
+  kSnapshotTemporarilyUnavailable = 10,  // Raft: no snapshot is ready to be sent yet.
+  kNotLeader = 11,                       // Only the leader can do this; ask the leader.
+  kNoQuorum = 12,                        // Too few voters are reachable, so nothing was proposed.
+  kConfig = 13,         // The setup (options, keys, certificates, membership) does not allow this.
+  kSerialization = 14,  // This release cannot decode the message or the format version.
+  kNetwork = 15,        // A connection failed or timed out; a request may still have arrived.
+  kAborted = 16,        // Cut short, as by a shutdown or a failover; part of the work may be done.
+
+  // These codes stay within a process: ToWireCode replaces them. Add new codes here.
+  kUnknownOutcome,      // A change was submitted but not confirmed; it may still take effect.
+  kFailedPrecondition,  // The current state does not allow the operation, so nothing was done.
+  kMismatch,            // The server or log history that was found is not the expected one.
 };
 
-// The code's name as it appears in logs and metrics, e.g. "Corruption".
+// The code's name as it appears in logs, e.g. "Corruption".
 std::string_view StatusCodeName(StatusCode code);
+
+// Returns the code to send to another node in place of `code`. Every release knows the result.
+StatusCode ToWireCode(StatusCode code);
+// Returns a code that another node has sent, or kSerialization if it is not a wire code.
+StatusCode FromWireCode(StatusCode code);
 
 // Immutable and copyable. An ok status is a null pointer.
 class [[nodiscard]] Status {

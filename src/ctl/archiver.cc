@@ -49,7 +49,7 @@ class ArchiveSource {
   Result<Value> Connect();
 
   // Returns the reply to RAFT.ARCHIVE FETCH, which says "compacted" only if no reachable member has the entries.
-  // Requires connected(), and disconnects after an error or a change of leader. Returns kConfig if the archive is
+  // Requires connected(), and disconnects after an error or a change of leader. Returns kMismatch if the archive is
   // not from the cluster's log history, and kInvalidArgument if the cluster refuses the command.
   Result<Value> Fetch(uint64_t generation, uint64_t index);
 
@@ -68,7 +68,7 @@ Result<Value> AskArchiveSource(Client& client, const std::vector<std::string>& c
   if (!reply.error) return reply;
   const std::string_view code = reply.error_code();
   if (code == "MISMATCH")
-    return Status(StatusCode::kConfig, reply.text.substr(reply.text.find(' ') + 1));
+    return Status(StatusCode::kMismatch, reply.text.substr(reply.text.find(' ') + 1));
   const bool refused = code == "NOPERM" || code == "NOAUTH" || code == "ERR";
   return Status(refused ? StatusCode::kInvalidArgument : StatusCode::kUnavailable, reply.text);
 }
@@ -317,7 +317,7 @@ class Archiver {
   // the first successful fetch.
   Result<bool> RetryOrFail(const Status& error) {
     const bool refused = error.code() == StatusCode::kInvalidArgument && !accepted_;
-    if (options_.once || refused || error.code() == StatusCode::kConfig) return error;
+    if (options_.once || refused || error.code() == StatusCode::kMismatch) return error;
     if (std::exchange(last_error_, error.message()) != error.message())
       PrintEvent("warning: cannot fetch entries, trying again: " + last_error_,
                  {{"event", "fetch_failed"}, {"error", last_error_}});

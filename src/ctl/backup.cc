@@ -38,7 +38,7 @@ namespace kiwi::ctl {
 
 namespace {
 
-// Returns the error for an interrupted backup. It is never kAborted, because a backup changes nothing on the server.
+// Returns the error for an interrupted backup. It is never kUnknownOutcome, because a backup changes nothing on the server.
 Status Incomplete(const Status& why) {
   return {StatusCode::kNetwork,
           "the backup is not complete, and no file was left: " + std::string(why.message())};

@@ -77,9 +77,9 @@ bool IsRetryable(const Value& reply) {
 }
 
 Status OutcomeUnknown(const Status& broken) {
-  return {StatusCode::kAborted, std::string(broken.message()) +
-                                    "; it is not known whether the command took effect: see "
-                                    "kiwi-ctl status"};
+  return {StatusCode::kUnknownOutcome, std::string(broken.message()) +
+                                           "; it is not known whether the command took effect: see "
+                                           "kiwi-ctl status"};
 }
 
 std::string ExplainMissingLeader(const Value& status) {
@@ -128,8 +128,9 @@ std::string NameCluster(const Value& status) {
 }
 
 Status ErrorOf(const Value& reply) {
-  return {reply.error_code() == "UNKNOWN" ? StatusCode::kAborted : StatusCode::kInvalidArgument,
-          reply.text};
+  return {
+      reply.error_code() == "UNKNOWN" ? StatusCode::kUnknownOutcome : StatusCode::kInvalidArgument,
+      reply.text};
 }
 
 Result<Value> AskNode(const Address& node, const client::ConnectOptions& connect,
@@ -187,13 +188,13 @@ Result<ClusterClient::Leader> ClusterClient::FindLeader(int64_t deadline_ns, Val
       continue;
     }
     if (!cluster_id_.empty() && node->proof["cluster_id"].text != cluster_id_) {
-      last = {StatusCode::kConfig, "another cluster answers at " + nodes[i].address.ToString()};
+      last = {StatusCode::kMismatch, "another cluster answers at " + nodes[i].address.ToString()};
       continue;
     }
     // Skip the nodes of other shards. A node that has not joined a shard yet reports shard 0.
     if (const auto shard = static_cast<uint64_t>(node->proof["shard"].number());
         options_.shard != 0 && shard != 0 && shard != options_.shard) {
-      last = {StatusCode::kConfig,
+      last = {StatusCode::kMismatch,
               "another shard answers at its address " + nodes[i].address.ToString()};
       continue;
     }

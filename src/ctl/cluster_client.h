@@ -60,7 +60,7 @@ std::string CtlCommand(const ClusterClientOptions& options, const std::vector<Ad
 // Returns a name such as "cluster 17 at 10.0.0.1:6379" from a reply to RAFT.STATUS.
 std::string NameCluster(const Value& status);
 
-// Turns an error reply into kAborted if the command may have taken effect, and otherwise into kInvalidArgument.
+// Turns an error reply into kUnknownOutcome if the command may have taken effect, and otherwise into kInvalidArgument.
 Status ErrorOf(const Value& reply);
 // Sends one command over a new connection. An error reply is returned as a value.
 Result<Value> AskNode(const Address& node, const client::ConnectOptions& connect,
@@ -81,7 +81,7 @@ class ClusterClient {
   // Returns the leader's RAFT.STATUS. With `any`, it settles for another node's if no leader is found within 3 s.
   Result<Value> Status(bool any);
   // Finds the leader and sends the command. It retries only after errors that prove that the command had no effect.
-  // Returns kAborted if the connection broke after sending.
+  // Returns kUnknownOutcome if the connection broke after sending.
   Result<Value> SendToLeader(const std::vector<std::string>& command);
   Result<std::unique_ptr<Client>> ConnectToLeader();
   // Like SendToLeader, but uses the first of the given nodes that answers. With `connection`, the reply may take

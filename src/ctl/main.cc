@@ -220,7 +220,7 @@ Status Forward(const ClusterClientOptions& options, const Forwarder& forwarder, 
   };
   if (forwarder.preview != nullptr) {
     const Result<Value> status = send({"RAFT.STATUS"});
-    // Never report kAborted (outcome unknown) here, because the command itself has not been sent yet.
+    // Never report kUnknownOutcome here, because the command itself has not been sent yet.
     if (!status.ok()) return {StatusCode::kUnavailable, std::string(status.status().message())};
     const Preview preview = forwarder.preview(*status, args);
     if (!preview.done.empty()) {

@@ -89,9 +89,9 @@ Result<MemberConnection> ConnectToMember(const Member& member,
 
   if (connection.proof.error) return RefusalBy(member.address, connection.proof);
   if (const ServerIdentity found = IdentityIn(connection.proof, wanted.kind); found != wanted) {
-    return Status(StatusCode::kConfig, wanted.ToString() + " is not at its address " +
-                                           member.address.ToString() + ", where " +
-                                           found.ToString() + " answers");
+    return Status(StatusCode::kMismatch, wanted.ToString() + " is not at its address " +
+                                             member.address.ToString() + ", where " +
+                                             found.ToString() + " answers");
   }
   return connection;
 }

@@ -52,7 +52,7 @@ struct MemberConnection {
   client::Value proof;  // The reply that showed the identity; empty for kAny.
 };
 
-// Connects to the member and verifies its identity. Returns kConfig if another server answers, and the status from
+// Connects to the member and verifies its identity. Returns kMismatch if another server answers, and the status from
 // RefusalBy if the server refuses to identify itself. Otherwise it fails like Client::Connect.
 Result<MemberConnection> ConnectToMember(const Member& member,
                                          const client::ConnectOptions& connect, int64_t timeout_ms);

@@ -98,7 +98,9 @@ int Fail(std::string_view message) {
 int ExitCode(const Status& status) {
   if (status.ok()) return 0;
   Fail(status.message());
-  return status.code() == StatusCode::kAborted ? kExitUnknown : kExitFailed;
+  const bool unknown =
+      status.code() == StatusCode::kUnknownOutcome || status.code() == StatusCode::kAborted;
+  return unknown ? kExitUnknown : kExitFailed;
 }
 
 int FinishOutput(int exit_code) {

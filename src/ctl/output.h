@@ -48,7 +48,8 @@ inline constexpr int kExitDegraded = 3;  // Only from `status`.
 
 // Prints an error, adds it to the JSON result, and returns kExitFailed.
 int Fail(std::string_view message);
-// Returns 0 for ok. Otherwise it reports the error like Fail, and returns kExitUnknown for kAborted.
+// Returns 0 for ok. Otherwise it reports the error like Fail, and returns kExitUnknown for
+// kUnknownOutcome and kAborted.
 int ExitCode(const Status& status);
 // Prints the JSON result, if --json is given, and returns `exit_code`.
 int FinishOutput(int exit_code);

@@ -16,7 +16,7 @@ namespace kiwi::request {
 namespace {
 
 Status StaleUserError() {
-  return {StatusCode::kAborted,
+  return {StatusCode::kFailedPrecondition,
           "ERR nothing was changed, because this node's users are out of date"};
 }
 
@@ -67,11 +67,11 @@ WriteResult ExecuteSharedChange(ClientWriteScope& client, const std::vector<std:
     if (const std::string_view error = resp::ErrorOf(outcome.reply);
         resp::ErrorCode(error) == "UNKNOWN") {
       client.NoteUnknownOutcome();
-      return Status(StatusCode::kNoQuorum, std::string(error));
+      return Status(StatusCode::kUnknownOutcome, std::string(error));
     }
     if (!outcome.reply.empty()) return ParseWriteReply(std::move(outcome.reply));
     if (std::string error = client.Recheck(); !error.empty())
-      return Status(StatusCode::kAborted, std::move(error));
+      return Status(StatusCode::kFailedPrecondition, std::move(error));
   }
   return StaleUserError();
 }
@@ -151,7 +151,7 @@ void InternalWrite::Skipped(uint64_t user_digest) {
 
 void InternalWrite::Failed(raft::ProposalError error) {
   const bool unknown = error == raft::ProposalError::kUnknown;
-  Finish(Status(unknown ? StatusCode::kNoQuorum : StatusCode::kUnavailable,
+  Finish(Status(unknown ? StatusCode::kUnknownOutcome : StatusCode::kUnavailable,
                 std::string(ProposalErrorText(error))));
 }
 
@@ -174,10 +174,10 @@ WriteResult ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std
     WriteResult result = AwaitResult(node, [&](InternalWrite::Done done) {
       InternalWrite::ProposeGuarded(node, db, args, client, &digest, std::move(done));
     });
-    if (result.status().code() == StatusCode::kNoQuorum) client->NoteUnknownOutcome();
-    if (result.status().code() != StatusCode::kAborted) return result;
+    if (result.status().code() == StatusCode::kUnknownOutcome) client->NoteUnknownOutcome();
+    if (result.status().code() != StatusCode::kFailedPrecondition) return result;
     if (std::string error = client->Recheck(); !error.empty())
-      return Status(StatusCode::kAborted, std::move(error));
+      return Status(StatusCode::kFailedPrecondition, std::move(error));
   }
 }
 

@@ -78,11 +78,11 @@ struct WriteReply {
 // The result of an internal write. The message of an error is the text of its error reply, such as
 // "ERR syntax error". The codes are:
 //
-//   kUnavailable      The proposal has failed, and the write has no effect.
-//   kNoQuorum         No commit was seen, so the write may or may not take effect.
-//   kAborted          The user of the write's guard has changed, and the write has no effect.
-//   kBusy             The command has replied TRYAGAIN.
-//   kInvalidArgument  The command has replied with another error.
+//   kUnavailable         The proposal has failed, and the write has no effect.
+//   kUnknownOutcome      No commit was seen, so the write may or may not take effect.
+//   kFailedPrecondition  The user of the write's guard has changed, and the write has no effect.
+//   kBusy                The command has replied TRYAGAIN.
+//   kInvalidArgument     The command has replied with another error.
 using WriteResult = Result<WriteReply>;
 
 // Returns the reply or the error in RESP2, for a client.

@@ -241,7 +241,7 @@ void Upload::OnReply(const Piece& piece, const WriteResult& result) {
 // Handles the result of one piece. Its reply is the number of the argument's bytes that the keyspace holds so far.
 void Upload::NoteReply(const Piece& piece, const WriteResult& result) {
   if (!result.ok()) {
-    const bool lost = result.status().code() == StatusCode::kNoQuorum;
+    const bool lost = result.status().code() == StatusCode::kUnknownOutcome;
     if (lost && Repeat()) return;
     if (args_.error.empty()) args_.error = lost ? kNoLeaderError : result.status().message();
     return;

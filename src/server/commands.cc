@@ -91,7 +91,7 @@ void ResetStat(Context& ctx) {
 Status RewriteFile(Context& ctx) {
   // The rewrite may wait for another thread, which may need the stripes that this thread holds.
   if (request::HoldsStripes()) {
-    return {StatusCode::kAborted, "not allowed inside a transaction"};
+    return {StatusCode::kFailedPrecondition, "not allowed inside a transaction"};
   }
   const auto wait = LongWaitIfSharded(ctx);
   config::Config& config = *ctx.server->config;

@@ -55,7 +55,7 @@ struct ClusterReport {
 };
 
 // The class is thread-safe. The methods that change something may block. They return kNotLeader with the leader's
-// address, kBusy if a retry may succeed, and kAborted if the outcome is unknown. Other errors are final.
+// address, kBusy if a retry may succeed, and kUnknownOutcome if the outcome is unknown. Other errors are final.
 class MembershipAdmin {
  public:
   // The pointers must outlive the object. `request_restart` asks for a clean restart of the process.

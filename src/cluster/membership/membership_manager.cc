@@ -308,7 +308,7 @@ Status MembershipManager::HandOver(raft::NodeId to) {
   if (Await(kTransferMs,
             [this] { return !node_->is_leader() && node_->leader() != raft::kNoNode; }))
     return {};
-  return {StatusCode::kAborted, "no other node took over the leadership in time"};
+  return {StatusCode::kUnknownOutcome, "no other node took over the leadership in time"};
 }
 
 bool MembershipManager::Await(int64_t timeout_ms, FunctionRef<bool()> done) {
@@ -345,7 +345,7 @@ Status MembershipManager::ProposeAndWait(const raft::ConfChange& change) {
   if (Await(kCommitMs, [&] { return settled() || !node_->is_leader(); }))
     Await(kAfterLeadingMs, settled);
   if (applied() && stored()) return {};
-  return {StatusCode::kAborted,
+  return {StatusCode::kUnknownOutcome,
           "the change was proposed, but it is not known whether it takes effect"};
 }
 

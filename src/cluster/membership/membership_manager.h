@@ -28,7 +28,7 @@ class MembershipManager {
     AddressBook* addresses;
     const NodeSet* set;
     Clock* clock;
-    const std::atomic<bool>* stopping;  // Waiting calls return kAborted once it is true.
+    const std::atomic<bool>* stopping;  // Waiting calls return kUnknownOutcome once it is true.
   };
 
   MembershipManager(const ClusterOptions* options, const Collaborators& collaborators);
@@ -38,7 +38,7 @@ class MembershipManager {
   void Maintain(const raft::NodeStatus& status);
 
   // The following methods wait until this node has applied the change. They return kNotLeader
-  // on a follower, kBusy while another change is in progress, and kAborted if the outcome is unknown.
+  // on a follower, kBusy while another change is in progress, and kUnknownOutcome if the outcome is unknown.
 
   // Adds a learner that is not bound to a disk yet. A blank node at its address then asks to take this place.
   Status AddNode(const raft::Member& member);
@@ -58,7 +58,7 @@ class MembershipManager {
   // address, which may be enough to elect one.
   Status SetAddress(raft::NodeId id, const Address& address);
 
-  // Transfers the leadership to `to`, or with kNoNode to any voter, and waits. Returns kAborted if no node takes over.
+  // Transfers the leadership to `to`, or with kNoNode to any voter, and waits. Returns kUnknownOutcome if no node takes over.
   Status HandOver(raft::NodeId to);
   // Returns kNotLeader, with the leader's address in the message.
   Status NotLeader() const;

@@ -32,7 +32,7 @@ struct Replies {
 }  // namespace
 
 raft::CallMessage EncodeIdentityReply(Result<std::string> reply) {
-  return {Encode(reply.status().code()),
+  return {Encode(ToWireCode(reply.status().code())),
           reply.ok() ? *std::move(reply) : std::string(reply.status().message())};
 }
 
@@ -48,8 +48,7 @@ void RemoteNodes::Send(const Address& to, raft::NodeId peer, const identity::Req
     if (!reply.ok()) return done(reply.status());
     const StatusCode code = Decode<StatusCode>(reply->head).value_or(StatusCode::kSerialization);
     if (code == StatusCode::kOk) return done(std::move(reply->body));
-    done(Status(code <= StatusCode::kAborted ? code : StatusCode::kSerialization,
-                std::move(reply->body)));
+    done(Status(FromWireCode(code), std::move(reply->body)));
   });
 }
 

@@ -37,7 +37,8 @@ inline void ReplyChange(Context& ctx, const Status& status) {
   std::string_view code = "ERR ";
   if (status.code() == StatusCode::kNotLeader) code = "NOTLEADER ";
   if (status.code() == StatusCode::kBusy) code = "TRYAGAIN ";
-  if (status.code() == StatusCode::kAborted) code = "UNKNOWN ";
+  if (status.code() == StatusCode::kUnknownOutcome || status.code() == StatusCode::kAborted)
+    code = "UNKNOWN ";
   ctx.reply.Error(std::string(code) + std::string(status.message()));
 }
 

@@ -204,7 +204,7 @@ Status Sentinels::VisitAll(const Visitor& visit) {
   for (size_t next = 0; next < sentinels_.size();) {  // The list grows meanwhile.
     const Sentinel& sentinel = sentinels_[next++];
     const Status status = Visit(sentinel, explore);
-    if (status.code() == StatusCode::kNetwork || status.code() == StatusCode::kConfig) {
+    if (status.code() == StatusCode::kNetwork || status.code() == StatusCode::kMismatch) {
       report_->Warn(std::string(status.message()));
       ++away[sentinel.master_name];
     } else {
@@ -558,8 +558,8 @@ Status SourceFence::AddNeighbours(Guard* guard) {
     }
     if (member.identity.kind == ServerIdentity::Kind::kStream &&
         (run_ids_[key] == guard->run_id() || !replicas.insert(run_ids_[key]).second)) {
-      KeepFirstError(&first, {StatusCode::kConfig, "a replica announces the address " + key +
-                                                       ", where another server answers"});
+      KeepFirstError(&first, {StatusCode::kMismatch, "a replica announces the address " + key +
+                                                         ", where another server answers"});
     }
   }
   return first;
@@ -624,7 +624,7 @@ Status SourceFence::RecallLine(const std::string& line) {
   const Result<std::string> run_id =
       AddGuard({address, connect_, {ServerIdentity::Kind::kProcess, id}}, /*streamed=*/false);
   // A server that has stopped or restarted is no longer paused, so there is nothing to undo.
-  if (run_id.status().code() == StatusCode::kConfig || NobodyListens(address)) {
+  if (run_id.status().code() == StatusCode::kMismatch || NobodyListens(address)) {
     report_->Warn(text + " has stopped or restarted since the cutover");
     record_.Erase(line);
     return {};

@@ -91,7 +91,7 @@ class SourceFence {
   // A server's state at the last renewal.
   struct ServerState {
     Address address;
-    Status status = {};  // kConfig: the server has restarted, and so has forgotten its pause.
+    Status status = {};  // kMismatch: another process answers, which does not have the pause.
     std::vector<std::string> clients = {};  // The addresses of applications that are connected.
     // Writes since Commit. Counted only if the import does not read this server.
     uint64_t changes = 0;

@@ -77,7 +77,7 @@ Status Unavailable(const Status& why) {
 }
 
 Status OutcomeUnknown(const std::string& why) {
-  return {StatusCode::kAborted,
+  return {StatusCode::kUnknownOutcome,
           why +
               "; it is not known which of the last commands Kiwi executed, so it may differ from "
               "the source now: start the import again, with --flush"};

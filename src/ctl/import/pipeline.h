@@ -63,7 +63,7 @@ class Pipeline final : public Queryable {
 
   // Declares whether later requests may be executed twice and in any order. Repeatable requests are always
   // resent after a failover. Others are resent only if none can have been executed; otherwise the pipeline
-  // fails with kAborted. Call this only while idle().
+  // fails with kUnknownOutcome. Call this only while idle().
   void SetRepeatable(bool repeatable) { repeatable_ = repeatable; }
   // Returns kInvalidArgument if the server has no such database. Call this before a request selects it.
   Status CheckDatabase(uint64_t db);

@@ -273,7 +273,10 @@ Status CutoverWatch::Run(bool wait, const std::atomic<bool>& stop) {
 }
 
 Status CutoverWatch::NoteLook(const Address& server, const Status& status) {
-  if (status.ok() || status.code() == StatusCode::kAborted) return status;
+  if (status.ok() || status.code() == StatusCode::kAborted ||
+      status.code() == StatusCode::kUnknownOutcome) {
+    return status;
+  }
   const Status unknown =
       WritesUnknown(server, "cannot be watched (" + std::string(status.message()) + ")");
   if (status.code() != StatusCode::kNetwork && status.code() != StatusCode::kUnavailable)
@@ -307,7 +310,7 @@ Result<std::string> CutoverWatch::Look() {
       report_->Miss(std::to_string(server.changes - before) + " changes on " + name,
                     "the source has made them after the cutover");
     }
-    if (server.status.code() == StatusCode::kConfig) {
+    if (server.status.code() == StatusCode::kMismatch) {
       return WritesUnknown(server.address, "has restarted without its pause");
     }
     KIWI_RETURN_IF_ERROR(NoteLook(server.address, server.status));

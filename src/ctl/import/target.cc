@@ -292,7 +292,7 @@ Result<bool> ImportTarget::FollowerHasStream(const std::string& id) const {
   for (const Member& follower : followers_) {
     const Result<MemberConnection> connection =
         ConnectToMember(follower, options_.cluster.connect, kNodeReplyMs);
-    if (connection.status().code() == StatusCode::kConfig) {
+    if (connection.status().code() == StatusCode::kMismatch) {
       return connection.status().WithContext("cannot tell whether the source replicates Kiwi");
     }
     if (!connection.ok()) continue;

@@ -105,7 +105,7 @@ class ImportTarget {
   // Returns true if the leader of a shard, or of the cluster, has this master_replid.
   bool LeaderHasStream(const std::string& id) const;
   // Returns true if a follower has this master_replid, which differs between the nodes. A follower that does not
-  // answer is skipped; kConfig means that another server answers in its place. Call this after Connect.
+  // answer is skipped; kMismatch means that another server answers in its place. Call this after Connect.
   Result<bool> FollowerHasStream(const std::string& id) const;
   // Fails if a migration to this cluster has finished, because clients may have written there since. Only
   // --only-this-node may add another source. `names` are the known names of the source. Call this after Connect.

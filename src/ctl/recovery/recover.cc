@@ -951,7 +951,7 @@ class Recovery {
       Print(fmt::format("{}: generation {} serves\n", Label(id), number),
             Listed("recovered", {{"shard", id}, {"generation", number}}));
     if (status.ok()) return {};
-    return {StatusCode::kAborted,
+    return {StatusCode::kUnknownOutcome,
             fmt::format("generation {} has begun, but {}; see kiwi-ctl status", number,
                         status.message())};
   }

@@ -30,7 +30,7 @@ struct RecoverOptions {
   backup::Keys keys;
 };
 
-// Runs the recovery, and prints its plan and outcome. Returns kAborted if the recovered cluster (the new generation)
+// Runs the recovery, and prints its plan and outcome. Returns kUnknownOutcome if the recovered cluster (the new generation)
 // has been founded, but does not serve in time.
 Status Recover(RaftAccessOptions access, const RecoverOptions& options);
 

@@ -80,7 +80,7 @@ Result<Value> DirectoryClient::Repeat(const ClusterClientOptions& cluster,
   while (true) {
     Result<Value> reply = ClusterClient(cluster, clock_).SendToLeader(command);
     const bool unknown = reply.ok() ? reply->error_code() == "UNKNOWN"
-                                    : reply.status().code() == StatusCode::kAborted;
+                                    : reply.status().code() == StatusCode::kUnknownOutcome;
     if (!unknown || clock_->MonotonicNs() > deadline_ns) {
       if (reply.ok() && reply->error) return Status(StatusCode::kInvalidArgument, reply->text);
       if (reply.ok() || reply.status().code() == StatusCode::kInvalidArgument) return reply;

@@ -112,7 +112,7 @@ class Core {
   // timeouts count at most one heartbeat interval of it, because messages may still be unread.
   void Tick(uint64_t count = 1);
   // Starts an election at once, without waiting for the timer. In a cluster with one voter, the
-  // node elects itself as soon as its vote is durable. kAborted: not a voter. kBusy: a committed
+  // node elects itself as soon as its vote is durable. kFailedPrecondition: not a voter. kBusy: a committed
   // membership change is not applied yet, or the current leader may hold a lease (never in a
   // cluster that always had one voter).
   Status Campaign();

@@ -14,8 +14,9 @@ constexpr int kHurriedShare = 8;
 
 Status Core::Campaign() {
   if (role_ == Role::kLeader) return Status::Ok();
-  if (recovery_) return {StatusCode::kAborted, "this node may have lost acknowledged entries"};
-  if (!Promotable()) return {StatusCode::kAborted, "this node is not a voter"};
+  if (recovery_)
+    return {StatusCode::kFailedPrecondition, "this node may have lost acknowledged entries"};
+  if (!Promotable()) return {StatusCode::kFailedPrecondition, "this node is not a voter"};
   if (HasUnappliedCommittedChange()) {
     return {StatusCode::kBusy, "a committed membership change is not applied yet"};
   }

@@ -120,7 +120,7 @@ Status PoisonResolver::Void(RecordPosition position) {
   const int64_t deadline_ns = clock_->MonotonicNs() + options_.outcome_wait_ns();
   while (!StuckAt().empty()) {
     if (driver_->stopping() || clock_->MonotonicNs() > deadline_ns)
-      return {StatusCode::kAborted, "the void is not committed yet; see RAFT.STATUS"};
+      return {StatusCode::kUnknownOutcome, "the void is not committed yet; see RAFT.STATUS"};
     std::this_thread::sleep_for(kConsentPoll);
   }
   return {};

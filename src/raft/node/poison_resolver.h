@@ -36,7 +36,7 @@ class PoisonResolver {
   // Ignores a malformed report.
   void OnReport(NodeId from, std::string_view bytes) KIWI_EXCLUDES(mu_);
   // Makes all nodes skip the record at `position`, on an operator's request, and waits for the commit. Errors:
-  // kNotLeader; kBusy: try again; kInvalidArgument: this node is not stuck there, or a voter has got further; kAborted:
+  // kNotLeader; kBusy: try again; kInvalidArgument: this node is not stuck there, or a voter has got further; kUnknownOutcome:
   // the outcome is unknown.
   Status Void(RecordPosition position) KIWI_EXCLUDES(mu_);
 

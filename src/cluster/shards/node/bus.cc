@@ -64,14 +64,8 @@ struct BusReplyHead {
 };
 
 raft::CallMessage EncodeBusReply(Result<std::string> result, BusReplyHead head) {
-  head.code = result.status().code();
+  head.code = ToWireCode(result.status().code());
   return {Encode(head), result.ok() ? *std::move(result) : std::string(result.status().message())};
-}
-
-// Builds the Status for another node's error. A code that this build does not know becomes kSerialization.
-Status RemoteError(StatusCode code, std::string message) {
-  const bool known = code > StatusCode::kOk && code <= StatusCode::kAborted;
-  return {known ? code : StatusCode::kSerialization, std::move(message)};
 }
 
 uint64_t GenerationOf(ShardId id, const Self& self) {
@@ -136,7 +130,7 @@ void Bus::Try(const Address& to, ShardId shard, Method method,
     if (!head) return done(Status(StatusCode::kSerialization, "a reply is malformed"), {true});
     if (head->generation > own.generation) *successor = head->generation;
     if (head->code == StatusCode::kOk) return done(std::move(reply->body), {true, head->leader});
-    done(RemoteError(head->code, std::move(reply->body)), {head->handled, head->leader});
+    done(Status(FromWireCode(head->code), std::move(reply->body)), {head->handled, head->leader});
   };
   calls_.Call({.host = to.host,
                .port = to.port,

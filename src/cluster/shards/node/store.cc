@@ -13,8 +13,8 @@ namespace {
 Status StatusOfReply(const request::WriteResult& reply) {
   if (reply.ok()) return {};
   StatusCode code = reply.status().code();
-  if (code == StatusCode::kNoQuorum) code = StatusCode::kUnavailable;
-  if (code == StatusCode::kAborted) code = StatusCode::kBusy;
+  if (code == StatusCode::kUnknownOutcome) code = StatusCode::kUnavailable;
+  if (code == StatusCode::kFailedPrecondition) code = StatusCode::kBusy;
   const std::string_view error = reply.status().message();
   return {code, std::string(error.substr(error.find(' ') + 1))};
 }

@@ -172,7 +172,7 @@ void Distributor::OnChange(const std::string& request, const Bus::Reply& reply) 
   request::InternalWrite::ProposeForUser(
       *local_.node, change->args, change->user, change->user_digest,
       [this, reply](const request::WriteResult& result) {
-        const bool skipped = result.status().code() == StatusCode::kAborted;
+        const bool skipped = result.status().code() == StatusCode::kFailedPrecondition;
         std::string text = skipped ? "" : request::ToResp(result);
         thread_.Wake();
         reply(Encode(SharedChangeReply{std::move(text), local_.store->users_version()}));
