@@ -120,8 +120,8 @@ def own_servers(mode, tree):
 def write_certificates(folder):
     """Writes the files that the suite expects for TLS. Its tests of ciphers need an RSA key."""
     folder.mkdir()
-    server = certificates.authority().issue("server", usages=[certificates.SERVER], use_rsa=True)
-    both = certificates.authority().issue("valkey")
+    server = certificates.shared_ca().issue("server", usages=[certificates.SERVER], use_rsa=True)
+    both = certificates.shared_ca().issue("valkey")
     client = certificates.client()
     for file in (server.ca, server.cert, server.key, both.cert, both.key, client.cert, client.key):
         shutil.copy(file, folder)

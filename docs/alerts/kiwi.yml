@@ -101,15 +101,15 @@ groups:
           description: "The node refuses clients. Its /health tells why the cluster does not void the command."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinodestuck'
 
-      - alert: KiwiRecordVoided
+      - alert: KiwiPoisonRecordSkipped
         expr: >
-          count by (job) (kiwi_raft_voided_records > kiwi_raft_voided_records offset 5m or
-          kiwi_raft_voided_records > kiwi_raft_voided_records offset 1h)
+          count by (job) (kiwi_raft_skipped_poison_records > kiwi_raft_skipped_poison_records offset 5m or
+          kiwi_raft_skipped_poison_records > kiwi_raft_skipped_poison_records offset 1h)
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has voided a command that crashed or hung its nodes"
           description: "The cluster serves again, and refuses the same call."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwirecordvoided'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwipoisonrecordskipped'
 
       - alert: KiwiDivergence
         expr: max by (job, instance) (kiwi_raft_divergence) > 0

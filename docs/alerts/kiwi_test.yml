@@ -168,7 +168,7 @@ tests:
     input_series:
       - *monitored
       - {series: 'kiwi_raft_stuck{job="kiwi", instance="a", node="1"}', values: '0x24 1x4 0x10'}
-      - {series: 'kiwi_raft_voided_records{job="kiwi", instance="a", node="1"}', values: '2x29 3x10'}
+      - {series: 'kiwi_raft_skipped_poison_records{job="kiwi", instance="a", node="1"}', values: '2x29 3x10'}
     promql_expr_test:
       - *nothing_yet
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -176,7 +176,7 @@ tests:
         exp_samples: [{labels: '{alertname="KiwiNodeStuck"}', value: 1}]
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 8m
-        exp_samples: [{labels: '{alertname="KiwiRecordVoided"}', value: 1}]
+        exp_samples: [{labels: '{alertname="KiwiPoisonRecordSkipped"}', value: 1}]
 
   - name: The data of one node diverge
     interval: 15s

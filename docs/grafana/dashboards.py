@@ -208,7 +208,7 @@ DASHBOARDS = {
         ],
         "Checkpoints": [
             graph("Entries since the last checkpoint", "short",
-                  total("kiwi_raft_applied_index - kiwi_raft_snapshot_index", "instance"),
+                  total("kiwi_raft_applied_index - kiwi_raft_checkpoint_index", "instance"),
                   about="A restart after a crash applies them again."),
             graph("Duration", "s", total("kiwi_checkpoint_seconds", "instance", "max")),
             graph("Size", "bytes", total("kiwi_checkpoint_bytes", "instance")),

@@ -82,7 +82,7 @@ void BgRewriteAof(Context& ctx) {
 
 // --- backups ---
 
-void Snapshot(Context& ctx) { ReplyChange(ctx, WaitCheckpoint(ctx)); }
+void WriteCheckpoint(Context& ctx) { ReplyChange(ctx, WaitCheckpoint(ctx)); }
 
 // If the command `begins` a backup and lacks the option STALE, waits until this node has applied all acknowledged
 // writes. Returns false after writing an error.
@@ -231,7 +231,7 @@ constexpr CommandSpec kRaftBackupCommands[] = {
          {"", "7.0.0", "O(N) where N is the number of keys",
           "Reads this node's encryption keys again, and rewrites its data under the first one. "
           "Answers once the data need no other key."}),
-    Spec("raft.snapshot", Snapshot, 1, kWithData, kNoKeys,
+    Spec("raft.checkpoint", WriteCheckpoint, 1, kWithData, kNoKeys,
          {"", "7.0.0", kCheckpointCost,
           "Writes a checkpoint, behind which the log is compacted; answers once it is durable."}),
 };

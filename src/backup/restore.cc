@@ -46,19 +46,19 @@ Result<std::optional<Commands>> ReadCommands(const raft::Entry& entry) {
 }
 
 // Returns the positions of the records that are voided (marked to be skipped) by entries after `index`.
-std::vector<raft::RecordPosition> FindVoided(const Reader& archive, raft::LogIndex index) {
-  std::vector<raft::RecordPosition> voided;
+std::vector<raft::RecordPosition> FindSkippedPoison(const Reader& archive, raft::LogIndex index) {
+  std::vector<raft::RecordPosition> skipped;
   // Ignore errors: Replayer reports a damaged entry if it gets that far.
-  (void)archive.ForEachEntry(index + 1, raft::kNoLimit, [&voided](const raft::Entry& entry) {
-    if (const auto position = raft::ReadVoid(entry)) voided.push_back(*position);
+  (void)archive.ForEachEntry(index + 1, raft::kNoLimit, [&skipped](const raft::Entry& entry) {
+    if (const auto position = raft::ReadPoisonSkip(entry)) skipped.push_back(*position);
     return Status();
   });
-  return voided;
+  return skipped;
 }
 
 // Refuses a backup that contains the effects of a record that an operator has voided later.
-Status CheckNotSpoiled(const Reader& archive, const Backup& backup) {
-  for (const raft::RecordPosition position : FindVoided(archive, backup.index)) {
+Status CheckFreeOfPoison(const Reader& archive, const Backup& backup) {
+  for (const raft::RecordPosition position : FindSkippedPoison(archive, backup.index)) {
     if (position.index > backup.index) continue;
     return {StatusCode::kCorruption,
             fmt::format("{} contains the record {}, which was voided later", archive.PathOf(backup),
@@ -82,8 +82,8 @@ class Replayer {
         host_(*host),
         cursor_(&archive, host->meta.index, host->meta.term),
         applier_(keyspace, checkpointer, nullptr, host->clock) {
-    for (const raft::RecordPosition position : FindVoided(archive, host->meta.index))
-      applier_.Void(position);
+    for (const raft::RecordPosition position : FindSkippedPoison(archive, host->meta.index))
+      applier_.SkipPoison(position);
   }
 
   Status Run() {
@@ -176,7 +176,7 @@ Status ChooseBackup(const Reader& archive, const Target& target,
     if (target.position && backup->index >= target.position->index) continue;
     const Result<datadir::CheckpointHost> host = archive.ReadHost(*backup);
     if (host.ok() && target.unix_ms && UnixMs(host->clock) >= *target.unix_ms) continue;
-    Status status = host.ok() ? CheckNotSpoiled(archive, *backup) : host.status();
+    Status status = host.ok() ? CheckFreeOfPoison(archive, *backup) : host.status();
     if (status.ok()) status = take(archive.PathOf(*backup));
     if (status.ok()) return {};
     KIWI_LOG(kWarn, "cannot use a backup of the archive error=\"{}\"", status.message());

@@ -112,7 +112,7 @@ constexpr OptionSpec kUnimplemented[] = {
     Enum("compat.sanitize-dump-payload", {}, "no", "no|yes|clients", kMutable,
          "RESTORE always checks its payload."),
     Row(OptionType::kSavePoints, "compat.save", {}, "", kMutable,
-        "Checkpoints follow raft.snapshot-entries and raft.snapshot-bytes."),
+        "Checkpoints follow raft.checkpoint-entries and raft.checkpoint-bytes."),
     EnumSet("compat.shutdown-on-sigint", {}, "default",
             "default|save|nosave|now|force|safe|failover", kMutable,
             "Every shutdown is a clean one."),

@@ -75,14 +75,13 @@ bool AddExtensions(X509* certificate, X509* issuer, Extensions extensions) {
   return added;
 }
 
-// Creates a key and a certificate signed by `authority`, or a self-signed one if `authority` is null.
-Result<Issued> Issue(const char* name, long serial, const Issued* authority,
-                     Extensions extensions) {
+// Creates a key and a certificate signed by `ca`, or a self-signed one if `ca` is null.
+Result<Issued> Issue(const char* name, long serial, const Issued* ca, Extensions extensions) {
   Issued issued{.key = {EVP_PKEY_Q_keygen(nullptr, nullptr, "EC", "P-256"), EVP_PKEY_free},
                 .certificate = {X509_new(), X509_free}};
   X509* const own = issued.certificate.get();
   if (issued.key == nullptr || own == nullptr) return CannotIssue();
-  const Issued& signer = authority != nullptr ? *authority : issued;
+  const Issued& signer = ca != nullptr ? *ca : issued;
   X509* const issuer = signer.certificate.get();
   const bool done =
       X509_set_version(own, X509_VERSION_3) == 1 &&
@@ -123,25 +122,25 @@ Status WritePair(const Result<Issued>& issued, const tls::KeyPair& files) {
 }
 
 Status CreateAll(const TestCertificates& files) {
-  const Result<Issued> authority =
-      Issue("Kiwi test authority", 1, nullptr,
+  const Result<Issued> ca =
+      Issue("Kiwi test CA", 1, nullptr,
             {{NID_basic_constraints, "critical,CA:TRUE"}, {NID_key_usage, "critical,keyCertSign"}});
-  KIWI_RETURN_IF_ERROR(authority.status());
-  const Result<Issued> node = Issue("Kiwi test node", 2, &*authority,
+  KIWI_RETURN_IF_ERROR(ca.status());
+  const Result<Issued> node = Issue("Kiwi test node", 2, &*ca,
                                     {{NID_authority_key_identifier, "keyid"},
                                      {NID_ext_key_usage, "serverAuth,clientAuth"},
                                      {NID_subject_alt_name, "DNS:localhost,IP:127.0.0.1,IP:::1"}});
   KIWI_RETURN_IF_ERROR(WritePair(node, files.node));
   const Result<Issued> client =
-      Issue("Kiwi test client", 3, &*authority,
+      Issue("Kiwi test client", 3, &*ca,
             {{NID_authority_key_identifier, "keyid"}, {NID_ext_key_usage, "clientAuth"}});
   KIWI_RETURN_IF_ERROR(WritePair(client, files.client));
   // Write the CA certificate last: its presence shows that the other files are complete.
-  return WriteCertificate(*authority, files.ca_cert_file);
+  return WriteCertificate(*ca, files.ca_cert_file);
 }
 
 // Returns the files in `folder`, and creates them first unless an earlier call has done so. The key
-// of the authority is not stored.
+// of the CA is not stored.
 Result<TestCertificates> ProvideTestCertificates(const std::string& folder) {
   const TestCertificates files = {
       .ca_cert_file = folder + "/ca.crt",

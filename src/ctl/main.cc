@@ -124,7 +124,7 @@ Preview PreviewLoadUsers(const Value& status, const Words& /*args*/) {
                           NameCluster(status), status["node_id"].text)};
 }
 
-Preview PreviewVoid(const Value& status, const Words& args) {
+Preview PreviewSkipPoison(const Value& status, const Words& args) {
   return {.loss = fmt::format("This will skip the record {} on all nodes of {}.\n"
                               "If a node has finished it, an acknowledged write may be undone.",
                               args.front(), NameShard(status))};
@@ -144,14 +144,15 @@ constexpr Forwarder kRaftForwarders[] = {
      1, 2, PreviewRemove},
     {"transfer", "Make another member the leader", "RAFT.TRANSFER_LEADER", Recipient::kLeader,
      "[ID]", 0, 1},
-    {"snapshot", "Write a checkpoint on --node and compact its log", "RAFT.SNAPSHOT",
+    {"checkpoint", "Write a checkpoint on --node and compact its log", "RAFT.CHECKPOINT",
      Recipient::kGivenNode},
     {"unban", "Allow the call of a voided record again", "RAFT.UNBAN", Recipient::kLeader,
      "INDEX:RECORD", 1, 1},
     {"load-users", "Replace the users of all nodes by the aclfile of --node", "ACL LOAD",
      Recipient::kGivenNode, "", 0, 0, PreviewLoadUsers},
 };
-constexpr Forwarder kVoid = {"", "", "RAFT.VOID", Recipient::kLeader, "", 1, 1, PreviewVoid};
+constexpr Forwarder kSkipPoison = {"", "", "RAFT.SKIP_POISON", Recipient::kLeader, "",
+                                   1,  1,  PreviewSkipPoison};
 constexpr Forwarder kFaultForwarders[] = {
     {"inject", "Inject a fault", "FAULT.INJECT", Recipient::kGivenNode, "KIND [ARGUMENT...]", 1,
      kMany},
@@ -472,8 +473,8 @@ class CommandLine {
       KIWI_RETURN_IF_ERROR(EnableTls(flags, &import_.source_connect));
     }
     if (tls_) return EnableTls(tls_flags_, &connection_.connect);
-    const bool flags_are_used =
-        (uses_raft_ports_ && void_position_.empty()) || (source_tls && !source_tls_flags_.given());
+    const bool flags_are_used = (uses_raft_ports_ && poison_position_.empty()) ||
+                                (source_tls && !source_tls_flags_.given());
     if (!tls_flags_.given() || flags_are_used) return {};
     return {StatusCode::kInvalidArgument,
             "--cacert, --cert, --key, --sni and --insecure need --tls"};
@@ -682,8 +683,8 @@ class CommandLine {
   void AddRecover() {
     CLI::App* const command = AddOnRaftPorts(
         "recover", "Go on after a loss, or go back to a backup; shows a plan first", [this] {
-          if (!void_position_.empty())
-            return ExitCode(Forward(connection_, kVoid, {void_position_}, yes_));
+          if (!poison_position_.empty())
+            return ExitCode(Forward(connection_, kSkipPoison, {poison_position_}, yes_));
           recover_.yes = yes_ && recover_.plan.empty();
           recover_.keys = source_.keys;
           return RunOffline([this] { return Recover(raft_, recover_); });
@@ -712,7 +713,8 @@ class CommandLine {
         ->excludes("--from", "--from-node", "--empty", "--set-password-file");
 
     add("--plan", recover_.plan, "HASH", "Carry out the plan if it has this hash; overrides --yes");
-    add("--void", void_position_, "INDEX:RECORD", "Skip the record at which the cluster is stuck")
+    add("--skip-poison", poison_position_, "INDEX:RECORD",
+        "Skip the record at which the cluster is stuck")
         ->excludes("--from", "--from-node", "--empty", "--set-password-file", "--waive")
         ->excludes("--shard", "--lost", "--generation", "--plan", "address");
     AddKeyOptions(command);
@@ -949,7 +951,7 @@ class CommandLine {
   bool uses_raft_ports_ = false;
   bool record_only_ = false;
   RecoverOptions recover_;
-  std::string void_position_;
+  std::string poison_position_;
   LocalClusterOptions local_{.server = SiblingProgram("kiwi-server")};
   Words args_;
   std::string file_;

@@ -204,7 +204,7 @@ Status RemoveData(const std::string& dir, const std::string& log_path) {
   for (const std::string& name : storage::NamesIn(log_path)) {
     if (name != "lost+found") KIWI_RETURN_IF_ERROR(storage::RemoveAll(log_path + "/" + name));
   }
-  for (const char* name : {kVoidedRecordFileName, kLogSummaryFileName, kShutdownMarkerFileName}) {
+  for (const char* name : {kPoisonRecordFileName, kLogSummaryFileName, kShutdownMarkerFileName}) {
     KIWI_RETURN_IF_ERROR(storage::RemoveAll(dir + "/" + name));
   }
   return RemoveMirrored(dir + "/" + kDataLabelFileName);

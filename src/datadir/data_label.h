@@ -34,7 +34,7 @@
 namespace kiwi::datadir {
 
 inline constexpr char kDataLabelFileName[] = "data-label";
-inline constexpr char kVoidedRecordFileName[] = "voided-record";
+inline constexpr char kPoisonRecordFileName[] = "voided-record";
 
 struct DataLabel {
   enum class Phase : uint8_t {

@@ -20,7 +20,7 @@ uint64_t ReserveBytes(const std::string& folder, uint64_t write_buffer_bytes) {
   return disk.ok() ? std::min(wanted, disk->total_bytes / kReservesPerDisk) : wanted;
 }
 
-Status CheckRoom(const std::string& folder) {
+Status CheckFreeSpace(const std::string& folder) {
   const Result<storage::DiskSpace> disk = storage::DiskSpaceOf(folder);
   if (!disk.ok() || disk->free_bytes >= ReserveBytes(folder, 0) / 2) return {};
   return {StatusCode::kNoSpace, "the disk of " + folder + " is full; make room, or stop that node"};

@@ -20,7 +20,7 @@ namespace kiwi::datadir {
 uint64_t ReserveBytes(const std::string& folder, uint64_t write_buffer_bytes);
 
 // Returns kNoSpace unless the disk of `folder` has room for a new log, which takes half a reserve.
-Status CheckRoom(const std::string& folder);
+Status CheckFreeSpace(const std::string& folder);
 
 // Thread-safe. All methods may wait for the disk.
 class DiskReserve {

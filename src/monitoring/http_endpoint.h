@@ -3,7 +3,7 @@
 //
 // The cost of a hostile client is bounded. A request of more than 8 KiB, or a timeout, closes the
 // connection. Each connection carries one request, and no file is ever read from the disk. Requests
-// beyond the rate limit get 429 without any work. The rules of base/strangers.h delay the answers to
+// beyond the rate limit get 429 without any work. The rules of base/unauthenticated.h delay the answers to
 // guessed credentials, and choose the connection to close when a new one arrives, so slow clients
 // cannot lock out a fast one.
 #pragma once
@@ -18,7 +18,7 @@
 
 #include "base/clock.h"
 #include "base/status.h"
-#include "base/strangers.h"
+#include "base/unauthenticated.h"
 
 namespace kiwi::monitoring {
 

@@ -47,7 +47,7 @@ class Connection final : private LoopTask {
       connection.Close(Status(StatusCode::kNetwork, "closed by the peer"));
     }
     // The loop pool wants to move the connection to another loop, which is guaranteed to exist
-    // during this call. A handler with unfinished work elsewhere can call LoopPool::MoveAway once
+    // during this call. A handler with unfinished work elsewhere can call LoopPool::MoveToOtherLoop once
     // it is done, or wait to be asked again.
     virtual void OnMoveWanted(Connection& connection, Loop& target) {
       connection.MoveTo(target, nullptr);

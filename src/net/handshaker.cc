@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "base/clock.h"
-#include "base/strangers.h"
+#include "base/unauthenticated.h"
 #include "net/connection.h"
 #include "net/loop_impl.h"
 

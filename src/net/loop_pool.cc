@@ -285,7 +285,7 @@ void LoopPool::Place(int fd, std::function<void(Loop&, int fd)> adopt) {
   }
 }
 
-bool LoopPool::MoveAway(Connection& connection, std::function<void(Connection&)> done) {
+bool LoopPool::MoveToOtherLoop(Connection& connection, std::function<void(Connection&)> done) {
   const MemberPtr target = impl_->Target(connection.loop());
   if (target == nullptr) return false;
   connection.MoveTo(target->loop, std::move(done));

@@ -54,7 +54,7 @@ class LoopPool {
   void Place(int fd, std::function<void(Loop&, int fd)> adopt);
   // Moves the connection to the least loaded loop if its own is being removed, or has at least two connections more.
   // Returns false if the connection stays. Call this on the connection's loop. `done` is passed to Connection::MoveTo.
-  bool MoveAway(Connection& connection, std::function<void(Connection&)> done);
+  bool MoveToOtherLoop(Connection& connection, std::function<void(Connection&)> done);
 
   Loop& first();
   // Wakes one loop, a different one with each call.

@@ -372,7 +372,7 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
 
   // Check that this is the right node.
   if (!gate_->open() && (gate_->Refuses(command) || UsesKeyspace(session, request))) {
-    if (gate_->hopeless()) session.CloseAfterReply();
+    if (gate_->needs_operator()) session.CloseAfterReply();
     return reject(gate_->Error());
   }
   if (lacks_shard_options() && UsesKeyspace(session, request)) return reject(kNotAShardError);

@@ -49,7 +49,7 @@ class ClientGate {
   // Until then the whole shard may be an old copy whose ACL still has users that were deleted since.
   bool checked_in() const { return checked_in_.load(std::memory_order_relaxed); }
   // Returns true if the gate will not open soon, so a client should try another node.
-  bool hopeless() const { return state() >= identity::State::kNeedsRecovery; }
+  bool needs_operator() const { return state() >= identity::State::kNeedsRecovery; }
 
   // Returns true if the closed gate refuses the command. Call this only if open() is false.
   bool Refuses(const commands::Command& command) const {

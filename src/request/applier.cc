@@ -91,10 +91,10 @@ Applier::Applier(keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpoin
 
 Applier::~Applier() = default;
 
-void Applier::Connect(RequestPath* path, OnVoid on_void) {
+void Applier::Connect(RequestPath* path, OnPoisonSkip on_poison_skip) {
   path_ = path;
   runner_ = std::make_unique<BatchRunner>(path);
-  on_void_ = std::move(on_void);
+  on_poison_skip_ = std::move(on_poison_skip);
 }
 
 Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const> local,
@@ -233,8 +233,8 @@ Status Applier::ReplayRecord(ApplyPosition& position, std::string_view bytes) {
     ++position.ordinal;
     return {};
   }
-  if (voided_.contains(here)) [[unlikely]]
-    return SkipVoided(position, bytes);
+  if (poison_records_.contains(here)) [[unlikely]]
+    return SkipPoisonRecord(position, bytes);
   if (reader_.kind() == raft::RecordKind::kTransaction)
     return ReplayTransaction(position, reader_.transaction());
   const raft::CommandRecord& record = reader_.command();
@@ -250,7 +250,7 @@ Status Applier::ReplayRecord(ApplyPosition& position, std::string_view bytes) {
 
 // Skips a voided record and bans its call. Also restarts the keyspace checksum, because later entries may carry the
 // checksum of a node that did apply the record.
-Status Applier::SkipVoided(ApplyPosition& position, std::string_view bytes) {
+Status Applier::SkipPoisonRecord(ApplyPosition& position, std::string_view bytes) {
   const raft::RecordPosition here{.index = progress_.index, .record = position.ordinal};
   const std::vector<Args> calls = CallsOf(reader_);
   {
@@ -262,12 +262,12 @@ Status Applier::SkipVoided(ApplyPosition& position, std::string_view bytes) {
     keyspace_->checksum().Restart(here.index);
   }
   RefreshBans();
-  voided_.erase(here);
+  poison_records_.erase(here);
   ++position.ordinal;
   const std::string name = commands::NameOfRecord(calls);
   KIWI_LOG(kError, "skipped a voided record, and banned its call position={} command={}",
            here.ToString(), name);
-  if (on_void_) on_void_(here, name, bytes);
+  if (on_poison_skip_) on_poison_skip_(here, name, bytes);
   return {};
 }
 

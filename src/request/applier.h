@@ -61,11 +61,11 @@ class Applier final : public raft::StateMachine {
 
   // Receives the name and the bytes of each voided record, which all nodes skip because it has crashed or hung one of
   // them (raft/node/poison_tracker.h). The callback may block.
-  using OnVoid =
+  using OnPoisonSkip =
       std::function<void(raft::RecordPosition, std::string_view name, std::string_view bytes)>;
   // Lets the applier answer clients. Call this before the node starts. `path` is no constructor argument, because it
   // needs the Raft node, which is created after the applier. It must outlive every call.
-  void Connect(RequestPath* path, OnVoid on_void);
+  void Connect(RequestPath* path, OnPoisonSkip on_poison_skip);
   // Call this before the node starts. `forwarded` holds the proposals of this node's clients that
   // another node appends to the log.
   void SetForwarded(raft::NodeId self, raft::ForwardedProposals* forwarded) {
@@ -86,7 +86,7 @@ class Applier final : public raft::StateMachine {
                MayBlock may_block) override;
   Status StoreMark(const raft::MarkRule& rule) override { return watch_.Store(rule); }
   raft::RecordSummary Summarize(const raft::Entry& entry, uint64_t record) const override;
-  void Void(raft::RecordPosition position) override { voided_.insert(position); }
+  void SkipPoison(raft::RecordPosition position) override { poison_records_.insert(position); }
   bool BeginCheckpoint(const raft::SnapshotMeta& meta, MayBlock may_block) override;
   Status RunCheckpoint(const raft::CheckpointPace& pace) override;
   uint64_t StateBytes() const override { return keyspace_->memory_bytes(); }
@@ -143,7 +143,7 @@ class Applier final : public raft::StateMachine {
   Status Replay(ApplyPosition& position, std::string_view records);
   // Applies reader_'s current command or transaction, whose encoding is `bytes`.
   Status ReplayRecord(ApplyPosition& position, std::string_view bytes);
-  Status SkipVoided(ApplyPosition& position, std::string_view bytes);
+  Status SkipPoisonRecord(ApplyPosition& position, std::string_view bytes);
   void RefreshBans() KIWI_EXCLUDES(bans_mu_);
   // Returns the error with which a ban refuses the transaction, or an empty string.
   std::string RefuseBanned(const Request& exec) const;
@@ -179,7 +179,7 @@ class Applier final : public raft::StateMachine {
   // Unset in an applier without clients, such as that of an offline replay.
   RequestPath* path_ = nullptr;
   std::unique_ptr<BatchRunner> runner_;
-  OnVoid on_void_;
+  OnPoisonSkip on_poison_skip_;
 
   raft::NodeId node_id_ = raft::kNoNode;
   raft::ForwardedProposals* forwarded_ = nullptr;
@@ -192,7 +192,7 @@ class Applier final : public raft::StateMachine {
   raft::EntryTime clock_;  // The time of the last applied entry.
   MayBlock may_block_ = MayBlock::kYes;
   Progress progress_;
-  std::set<raft::RecordPosition> voided_;
+  std::set<raft::RecordPosition> poison_records_;
   keyspace::Records::Text bans_text_;  // A copy of published_bans_ that needs no lock.
   commands::Bans bans_;
   raft::RecordReader reader_;

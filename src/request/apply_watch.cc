@@ -159,8 +159,8 @@ StoredMark ReadApplyMark(const std::string& dir, uint64_t disk_id) {
   CommandName name{};
   const auto get = [&body](auto*... fields) { return (GetFixed(&*body, fields) && ...); };
   if (!body.ok() ||
-      !get(&owner, &mark.position.index, &mark.position.record, &mark.term, &mark.void_index,
-           &mark.void_term, &mark.failures, &flags, &name) ||
+      !get(&owner, &mark.position.index, &mark.position.record, &mark.term, &mark.poison_skip_index,
+           &mark.poison_skip_term, &mark.failures, &flags, &name) ||
       owner != disk_id) {
     return {};
   }
@@ -257,7 +257,7 @@ bool ApplyWatch::Write(const raft::ApplyMark& mark, std::string_view command) co
   CommandName name{};
   if (mark.failures != 0) command.copy(name.data(), name.size());
   const MarkBytes bytes(disk_id_, mark.position.index, mark.position.record, mark.term,
-                        mark.void_index, mark.void_term, mark.failures, flags, name);
+                        mark.poison_skip_index, mark.poison_skip_term, mark.failures, flags, name);
   return pwrite(fd_, bytes.view().data(), bytes.view().size(), 0) == std::ssize(bytes.view());
 }
 

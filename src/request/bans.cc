@@ -43,7 +43,7 @@ uint64_t HashCalls(LoggedCalls calls) {
 }
 
 // Only replies OK, because nodes act on _void earlier, when they scan the log ahead of the applier.
-void ApplyVoid(Context& ctx) { ctx.reply.Ok(); }
+void ApplyPoisonSkip(Context& ctx) { ctx.reply.Ok(); }
 
 void ApplyUnban(Context& ctx) {
   keyspace::Records& records = ctx.keyspace.records();
@@ -54,7 +54,7 @@ void ApplyUnban(Context& ctx) {
 }
 
 constexpr CommandSpec kBanCommands[] = {
-    Spec("_void", ApplyVoid, 2, kWrite | kFast | kInternal, kNoKeys,
+    Spec("_void", ApplyPoisonSkip, 2, kWrite | kFast | kInternal, kNoKeys,
          {"", "7.0.0", "O(1)", "Makes all nodes skip an earlier record."}),
     Spec(kUnbanCommand, ApplyUnban, 2, kWrite | kInternal | kAllStripes, kNoKeys,
          {"", "7.0.0", "O(1)", "Lifts the ban of a voided record."}),
@@ -91,7 +91,7 @@ void Bans::Add(std::string position, LoggedCalls calls) {
                    .call = HashCalls(calls),
                    .program = program,
                    .any_args = again});
-  ++voided_;
+  ++poison_skipped_;
 }
 
 bool Bans::Lift(std::string_view position) {

@@ -35,7 +35,7 @@ class Bans {
   Bans() = default;
   // `text` is the record kBansRecord, or null.
   explicit Bans(const keyspace::Records::Text& text);
-  static auto Fields(auto& b) { return std::tie(b.voided_, b.bans_); }
+  static auto Fields(auto& b) { return std::tie(b.poison_skipped_, b.bans_); }
 
   // Bans the record's call. If the same script already has a ban, the new ban covers every call of that script.
   // Evicts the oldest ban if there are too many.
@@ -47,7 +47,7 @@ class Bans {
 
   bool empty() const { return bans_.empty(); }
   // Returns how many records the cluster has ever voided.
-  uint64_t voided() const { return voided_; }
+  uint64_t poison_skipped() const { return poison_skipped_; }
   // Returns "position=name" for each ban, separated by commas.
   std::string ToString() const;
 
@@ -63,7 +63,7 @@ class Bans {
     }
   };
 
-  uint64_t voided_ = 0;
+  uint64_t poison_skipped_ = 0;
   std::vector<Ban> bans_;  // Oldest first.
 };
 

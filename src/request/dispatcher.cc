@@ -155,11 +155,11 @@ SubmitResult Dispatcher::Submit(Batch& batch) {
   // worker would otherwise run the slow batch first.
   if (affinity == Affinity::kWorkerOnly && channel_.TryPushBehindFast(&batch, batch.priority()))
     return {};
-  return {.ticket = channel_.Push(&batch, batch.priority(), affinity)};
+  return {.wait_id = channel_.Push(&batch, batch.priority(), affinity)};
 }
 
-bool Dispatcher::Withdraw(scheduler::WaitTicket ticket, Priority priority) {
-  if (ticket == scheduler::kDidNotWait || !channel_.Withdraw(ticket, priority)) return false;
+bool Dispatcher::Withdraw(scheduler::WaitId wait_id, Priority priority) {
+  if (wait_id == scheduler::kDidNotWait || !channel_.Withdraw(wait_id, priority)) return false;
   OnBatchBack();
   return true;
 }

@@ -150,7 +150,7 @@ class LoopState {
     virtual void CloseSoon(std::string_view reason) = 0;
   };
 
-  using WaitTicket = std::list<Member*>::iterator;
+  using WaitPosition = std::list<Member*>::iterator;
 
   // The arguments must outlive this object.
   LoopState(net::Loop* loop, Backpressure* backpressure, Breaker* breaker)
@@ -168,8 +168,8 @@ class LoopState {
 
   // Queues a session, in order of arrival, until ResubmitWaiting calls it or StopWaiting removes
   // it.
-  WaitTicket Wait(Member* session) { return waiting_.insert(waiting_.end(), session); }
-  void StopWaiting(WaitTicket ticket) { waiting_.erase(ticket); }
+  WaitPosition Wait(Member* session) { return waiting_.insert(waiting_.end(), session); }
+  void StopWaiting(WaitPosition position) { waiting_.erase(position); }
   void ResubmitWaiting();
 
   // Records the time from dequeuing a batch until its replies were ready.
@@ -213,8 +213,8 @@ class LoopState {
 // --- the dispatcher ---
 
 struct SubmitResult {
-  bool paused = false;                                    // CLIENT PAUSE holds the batch back.
-  scheduler::WaitTicket ticket = scheduler::kDidNotWait;  // Set if the batch's level was full.
+  bool paused = false;                                 // CLIENT PAUSE holds the batch back.
+  scheduler::WaitId wait_id = scheduler::kDidNotWait;  // Set if the batch's level was full.
 };
 
 // The class is thread-safe.
@@ -229,7 +229,7 @@ class Dispatcher {
   // `paused`, the session keeps the batch and submits it again when its loop says so.
   SubmitResult Submit(Batch& batch);
   // Gives a batch that still waits for room back to its session. Returns false if it is too late.
-  bool Withdraw(scheduler::WaitTicket ticket, scheduler::Priority priority);
+  bool Withdraw(scheduler::WaitId wait_id, scheduler::Priority priority);
   // Queues a batch for a further pass or after a wait. If the queue of its priority is full, a fast batch is queued
   // with Priority::kCritical instead, and a slow one waits for room.
   void Resume(Batch& batch);

@@ -417,9 +417,9 @@ void Engine::StartWatch(std::vector<std::string> restart_args) {
   applier_->watch().Start(probe, std::move(restart_args));
 }
 
-void Engine::KeepVoided(std::string_view record) const {
+void Engine::SavePoisonRecord(std::string_view record) const {
   if (!log_on_disk() || keys_->current() != storage::kNoKey) return;
-  const std::string path = dir_ + "/" + datadir::kVoidedRecordFileName;
+  const std::string path = dir_ + "/" + datadir::kPoisonRecordFileName;
   if (const Status kept = storage::ReplaceFile(path, record); !kept.ok())
     KIWI_LOG(kWarn, "cannot keep the voided record error=\"{}\"", kept.message());
 }
@@ -440,9 +440,9 @@ Status Engine::ResealUsers() {
   return log_on_disk() ? Status(StatusCode::kAborted, "the server is shutting down") : Status();
 }
 
-Status Engine::CheckRoom() const {
-  KIWI_RETURN_IF_ERROR(datadir::CheckRoom(dir_));
-  return datadir::CheckRoom(log_path_);
+Status Engine::CheckFreeSpace() const {
+  KIWI_RETURN_IF_ERROR(datadir::CheckFreeSpace(dir_));
+  return datadir::CheckFreeSpace(log_path_);
 }
 
 Status Engine::LoadSurvivingRecords() {
@@ -479,7 +479,7 @@ Status Engine::SetNeededKeys(std::vector<storage::KeyId> keys) {
     datadir::DataLabel label = label_;
     label.keys = keys;
     if (keys_->current() != storage::kNoKey)
-      std::remove((dir_ + "/" + datadir::kVoidedRecordFileName).c_str());
+      std::remove((dir_ + "/" + datadir::kPoisonRecordFileName).c_str());
     KIWI_RETURN_IF_ERROR(datadir::WriteDataLabel(dir_, label));
     label_ = std::move(label);
   }
@@ -1073,9 +1073,11 @@ void Engine::AddStorageStats(metrics::Report& out) {
 void Engine::AddApplyStats(metrics::Report& out) {
   const metrics::Rows rows(out, metrics::kInfoRaft | metrics::kPageRaft);
   rows.With("node", node_->id())
-      .Gauges({"kiwi_raft_voided_records",
+      .Gauges({"kiwi_raft_skipped_poison_records",
                "Records that the cluster has ever voided, because they crashed or hung its nodes."},
-              [this](metrics::Samples& samples) { samples.Add({}, applier_->bans().voided()); });
+              [this](metrics::Samples& samples) {
+                samples.Add({}, applier_->bans().poison_skipped());
+              });
   if (!rows.in_info()) return;
   rows.Field("encryption_key", storage::KeyName(keys_->current()));
   rows.Field("encryption_keys_needed", storage::KeyNames(needed_keys()));

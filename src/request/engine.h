@@ -122,7 +122,7 @@ class Engine {
   }
 
   // Returns kNoSpace if the disk is too full for the next start to join or found a cluster. May block.
-  Status CheckRoom() const;
+  Status CheckFreeSpace() const;
   // Returns the keyspace records that survived disk damage: those of the surviving checkpoint, updated with the newest
   // known ACL users.
   const keyspace::Records& surviving_records() const { return surviving_.records; }
@@ -140,7 +140,7 @@ class Engine {
   // Starts the ApplyWatch, which restarts this program with `restart_args` if applying a record crashes or hangs.
   void StartWatch(std::vector<std::string> restart_args);
   // Saves the bytes of a voided record for a bug report, unless the data are encrypted. Blocks.
-  void KeepVoided(std::string_view record) const;
+  void SavePoisonRecord(std::string_view record) const;
   // See Scrubber::Start and Scrubber::Stop. Stop the scrubber before the applier's collaborators are destroyed.
   Status StartScrubber(std::function<void()> restart);
   void StopScrubber();

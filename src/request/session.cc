@@ -101,7 +101,7 @@ void Session::OnClosed(net::Connection& connection, const Status& reason) {
   }
   const int64_t now_ns = SystemClock().MonotonicNs();
   if (paused_) LeavePause();
-  if (path_.dispatcher.Withdraw(room_ticket_, batch_.priority())) OnWithdrawn(now_ns);
+  if (path_.dispatcher.Withdraw(channel_wait_id_, batch_.priority())) OnWithdrawn(now_ns);
   EndUnread(now_ns);
   connection_ = nullptr;
   state_.NoteClosed();
@@ -271,17 +271,17 @@ void Session::Submit(int64_t now_ns, bool again) {
   if (batch_.outcome.times.sampled && !again) batch_.outcome.times.submitted = Ticks::Now();
   BeginPass(now_ns);  // Time spent in CLIENT PAUSE does not count toward the pass.
   const SubmitResult result = path_.dispatcher.Submit(batch_);
-  room_ticket_ = result.ticket;
+  channel_wait_id_ = result.wait_id;
   if (!result.paused) return;
   paused_ = true;
   record_->SetFlag(connection::ClientRecord::kBlocked, true);
   home_->watch().End(batch_.watched, BatchEnd::kProvedNothing, now_ns);
-  pause_ticket_ = home_->Wait(this);
+  pause_position_ = home_->Wait(this);
   WatchBlocked();
 }
 
 void Session::LeavePause() {
-  home_->StopWaiting(pause_ticket_);
+  home_->StopWaiting(pause_position_);
   record_->SetFlag(connection::ClientRecord::kBlocked, false);
   paused_ = in_flight_ = false;
 }
@@ -297,7 +297,7 @@ void Session::RunOnLoop() {
   const int64_t now_ns = SystemClock().MonotonicNs();
   if (!outcome.deferred.pending()) path_.dispatcher.OnBatchBack();
   in_flight_ = false;
-  room_ticket_ = scheduler::kDidNotWait;
+  channel_wait_id_ = scheduler::kDidNotWait;
   if (batch_.submission.timed && !batch_.submission.refused)
     home_->CountResponse(Ticks::ToNs(outcome.times.dequeued, Ticks::Now()));
   if (!batch_.requests.own_pace())
@@ -335,7 +335,7 @@ void Session::RunOnLoop() {
   }
   if (move_wanted_) {
     move_wanted_ = false;
-    if (services_.loops->MoveAway(*connection_, [this](net::Connection&) { Arrive(); })) {
+    if (services_.loops->MoveToOtherLoop(*connection_, [this](net::Connection&) { Arrive(); })) {
       LeaveHome();
       return;
     }
@@ -469,8 +469,8 @@ void Session::SendPushes(int64_t now_ms) {
 
 namespace {
 
-constexpr size_t kMaxInputOfStrangers = size_t{1} << 20;
-constexpr size_t kMaxOutputOfStrangers = 64 << 10;
+constexpr size_t kUnauthenticatedInputMax = size_t{1} << 20;
+constexpr size_t kUnauthenticatedOutputMax = 64 << 10;
 // Read-ahead for a client stops while all other clients together hold more bytes than this.
 constexpr int64_t kReadAheadOfOthers = 32 << 20;
 // A client is closed after this time if it reads no replies while its requests fill the input
@@ -501,7 +501,7 @@ void UpdateInputSizes(const net::InputBuffer& input, connection::ClientRecord& r
 // flight, or while the batch waits to be submitted.
 size_t Session::InputLimit() const {
   const size_t limit = services_.settings->query_buffer_limit();
-  return state_.authenticated() ? limit : std::min(limit, kMaxInputOfStrangers);
+  return state_.authenticated() ? limit : std::min(limit, kUnauthenticatedInputMax);
 }
 
 // Closes the connection and returns true if its incomplete request, open transaction and
@@ -589,7 +589,7 @@ size_t Session::UnsentBytes() const {
 // get the pubsub limit if normal clients have none.
 connection::OutputLimit Session::OutputLimitOfClass() const {
   // Unauthenticated clients have a low limit, as in Redis.
-  if (!in_flight_ && !state_.authenticated()) return {.hard_bytes = kMaxOutputOfStrangers};
+  if (!in_flight_ && !state_.authenticated()) return {.hard_bytes = kUnauthenticatedOutputMax};
   if (record_->Has(connection::ClientRecord::kReplica))
     return services_.settings->replica_output_limit();
   const connection::OutputLimit normal = services_.settings->output_limit();

@@ -117,8 +117,8 @@ class Session final : public net::Connection::Handler,
   bool parse_failed_ = false;
   bool in_flight_ = false;  // The batch is queued or executing.
   bool paused_ = false;     // CLIENT PAUSE holds the batch back.
-  LoopState::WaitTicket pause_ticket_;
-  scheduler::WaitTicket room_ticket_ =
+  LoopState::WaitPosition pause_position_;
+  scheduler::WaitId channel_wait_id_ =
       scheduler::kDidNotWait;  // Set if the pass found its queue full.
   bool move_wanted_ = false;   // The session moves to another loop after the pass.
   bool moving_ = false;        // The session is between two loops, and registered with neither.

@@ -14,8 +14,8 @@
 
 #include "base/scheduler/priority.h"
 #include "base/status.h"
-#include "base/strangers.h"
 #include "base/trace.h"
+#include "base/unauthenticated.h"
 #include "clients/connection/client_registry.h"
 #include "clients/connection/client_settings.h"
 #include "clients/connection/push_queue.h"

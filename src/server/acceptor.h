@@ -13,7 +13,7 @@
 #include "backup/backup.h"
 #include "base/clock.h"
 #include "base/mutex.h"
-#include "base/strangers.h"
+#include "base/unauthenticated.h"
 #include "clients/connection/client_registry.h"
 #include "clients/sentinel/service.h"
 #include "config/option.h"

@@ -172,8 +172,8 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
   });
   engine->applier().Connect(
       &path, [this](raft::RecordPosition position, std::string_view name, std::string_view bytes) {
-        audit.AddVoid(position.ToString(), name);
-        engine->KeepVoided(bytes);
+        audit.AddPoisonSkip(position.ToString(), name);
+        engine->SavePoisonRecord(bytes);
       });
 }
 

@@ -52,16 +52,14 @@ bool PriorityChannel::TryPushBehindFast(Task* task, Priority) {
   return impl_->queue.TryPushBehindFast(task);
 }
 
-WaitTicket PriorityChannel::Push(Task* task, Priority priority, Affinity affinity) {
+WaitId PriorityChannel::Push(Task* task, Priority priority, Affinity affinity) {
   if (TryPush(task, priority, affinity)) return kDidNotWait;
-  const WaitTicket ticket = impl_->queue.Wait(task, affinity);
+  const WaitId wait_id = impl_->queue.Wait(task, affinity);
   impl_->Admit();
-  return ticket;
+  return wait_id;
 }
 
-bool PriorityChannel::Withdraw(WaitTicket ticket, Priority) {
-  return impl_->queue.Withdraw(ticket);
-}
+bool PriorityChannel::Withdraw(WaitId wait_id, Priority) { return impl_->queue.Withdraw(wait_id); }
 
 Task* PriorityChannel::TryPopForWorker() {
   Task* task = impl_->Pop(worker_lane_first ? Affinity::kWorkerOnly : Affinity::kAny);

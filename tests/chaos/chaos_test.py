@@ -34,7 +34,7 @@ class Run:
 
     def __init__(self, folder, seed, nodes, *, faults=(), without=(), readindex=False, options=None, cluster=None):
         self.folder = folder
-        args = {**FAULTS, "raft.snapshot-entries": 1500}  # A node that lags then needs a snapshot.
+        args = {**FAULTS, "raft.checkpoint-entries": 1500}  # A node that lags then needs a snapshot.
         if readindex:
             args["raft.read-mode"] = "readindex"
         self.cluster = cluster or Cluster(args | (options or {}), nodes)
@@ -158,7 +158,7 @@ def test_five_nodes_are_linearizable_without_leases(tmp_path, seed):
 @pytest.mark.slow
 def test_writes_lost_by_a_lying_disk_are_noticed(tmp_path, seed):
     # A checkpoint that was never synced would make the node refuse to start, and leave no history to check.
-    run = Run(tmp_path, seed, nodes=1, faults=["lying-disk"], options={"raft.snapshot-entries": 1_000_000})
+    run = Run(tmp_path, seed, nodes=1, faults=["lying-disk"], options={"raft.checkpoint-entries": 1_000_000})
     with pytest.raises(NotLinearizable):
         run.check(seconds=4)
 

@@ -21,7 +21,7 @@ class Restart(Fault):
         nodes = self.chance.sample(sorted(self.cluster.servers, key=lambda n: n.id), len(self.cluster.nodes))
         saved = [n for n in nodes if self.chance.random() < 0.3]
         for node in saved:
-            node.ask("RAFT.SNAPSHOT")
+            node.ask("RAFT.CHECKPOINT")
         self.victims = nodes if self.chance.random() < 0.5 else nodes[:max(1, len(nodes) // 2)]
         what = f"restart {self.name_of(self.victims)}, checkpoints on {[n.id for n in saved]}"
         for node in self.victims:

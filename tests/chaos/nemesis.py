@@ -242,7 +242,7 @@ class Checkpoint(Fault):
         node = self.some(0.3)
         if not node:
             return None
-        node.ask("RAFT.SNAPSHOT")
+        node.ask("RAFT.CHECKPOINT")
         return f"checkpoint on {node.id}"
 
 

@@ -71,7 +71,7 @@ class Mover(threading.Thread):
 
 class ShardedRun(chaos_test.Run):
     def __init__(self, folder, seed, shards, nodes, *, faults=(), without=(), options=None):
-        self.shards = Shards(shards, nodes, args={**FAULTS, "raft.snapshot-entries": 1500, **(options or {})}).start()
+        self.shards = Shards(shards, nodes, args={**FAULTS, "raft.checkpoint-entries": 1500, **(options or {})}).start()
         super().__init__(folder, seed, nodes, cluster=self.shards.clusters[0])
         # Each migration may shift a time to live by the difference of two clocks.
         self.settings |= {"sharded": True, "skew_ms": SKEW_MS, "expiry_slack_ms": 30 + 6 * SKEW_MS}

@@ -349,9 +349,9 @@ void Operator::Act() {
   const int leader = FindLeader(a);
   switch (verb) {
     case Verb::kReuse: {
-      Surveyed stranger{AddressOfMachine(a), servers_.View(a)};
-      stranger.view->caller.reset();  // It was founded elsewhere.
-      (void)servers_.Handle(a, Adopt{*PlanBootstrap({&stranger, 1}, 0, 1, servers_)});
+      Surveyed outsider{AddressOfMachine(a), servers_.View(a)};
+      outsider.view->caller.reset();  // It was founded elsewhere.
+      (void)servers_.Handle(a, Adopt{*PlanBootstrap({&outsider, 1}, 0, 1, servers_)});
       return;
     }
     case Verb::kClone:

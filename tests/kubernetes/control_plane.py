@@ -27,7 +27,7 @@ class ControlPlane:
     def __init__(self, folder):
         self.folder = folder
         self._stack = contextlib.ExitStack()
-        self._context = ssl.create_default_context(cafile=certificates.authority().file)
+        self._context = ssl.create_default_context(cafile=certificates.shared_ca().file)
 
     def __enter__(self):
         try:
@@ -41,7 +41,7 @@ class ControlPlane:
         self._stack.close()
 
     def _start(self):
-        own = certificates.authority().issue("api-server", ["127.0.0.1", HOST], use_rsa=True)
+        own = certificates.shared_ca().issue("api-server", ["127.0.0.1", HOST], use_rsa=True)
         (self.folder / "tokens").write_text(f"{TOKEN},admin,admin,system:masters\n")
         (self.folder / "kubeconfig").write_text(json.dumps({
             "apiVersion": "v1", "kind": "Config", "current-context": "test",

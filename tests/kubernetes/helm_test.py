@@ -264,7 +264,7 @@ def install_everything(api, *values):
     """Installs the chart with all features, and returns a context for its clients."""
     names = [f"{name}.{api.name}.{DOMAIN}"
              for name in ("*.kiwi-nodes", "*.kiwi-shard2-nodes", "*.kiwi-shard3-nodes", "kiwi")]
-    own = certificates.authority().issue("pods", names)
+    own = certificates.shared_ca().issue("pods", names)
     api.create_secret("tls", {"tls.crt": own.cert.read_text(), "tls.key": own.key.read_text(),
                               "ca.crt": own.ca.read_text()})
     api.create_secret("users", {"users.acl": "user reader on >reader ~* +get\n"})

@@ -91,7 +91,7 @@ class Pod(threading.Thread):
         folder.mkdir(exist_ok=True)
         answer = self._api.request("POST", "ServiceAccount", f"/{self._spec['serviceAccountName']}/token", {"spec": {}})
         (folder / "token").write_text(answer["status"]["token"])
-        (folder / "ca.crt").write_text(certificates.authority().file.read_text())
+        (folder / "ca.crt").write_text(certificates.shared_ca().file.read_text())
         return folder
 
     def _mount_volumes(self):

@@ -28,7 +28,7 @@ STEP = 2
 NOTICE = "Not drawn by Grafana: matplotlib drew this picture from the queries of {}.json and data of a real cluster."
 NOTICE_CELLS = 2  # The notice takes this many rows of the grid.
 OPTIONS = {"fault.enabled": "yes", "runtime.breaker.min-failures": 8, "runtime.breaker.timeout-low-ms": 500,
-           "raft.snapshot-entries": 20000, "runtime.priority.queue-low": 16}
+           "raft.checkpoint-entries": 20000, "runtime.priority.queue-low": 16}
 
 
 def flood(cluster, seconds, clients, pause=0.0):

@@ -21,7 +21,7 @@ from testing.shards import SLOTS, Shards, await_state, raft_address
 from testing.wait import wait_until
 
 # Small limits bring rolled segments and checkpoints into a short run. The fault options only replace the boot id.
-OPTIONS = {"raft.snapshot-bytes": "1mb", "raft.log-write-buffer-bytes": "1mb", "raft.heartbeat-ms": 30, ELECTION: 150,
+OPTIONS = {"raft.checkpoint-bytes": "1mb", "raft.log-write-buffer-bytes": "1mb", "raft.heartbeat-ms": 30, ELECTION: 150,
            "fault.enabled": "yes", "fault.file-layer": "no"}
 LARGE_VALUES = (100, 60_000, 150_000)
 # A cut between the two copies of a small file is reported as damage, but costs nothing.
@@ -528,14 +528,14 @@ class Snapshot(ThreeNodes):
     def record(self):
         self.form()
         self.load.run(30, *self.nodes)
-        away = self.cluster.followers()[0]
-        away.kill()
+        stopped = self.cluster.followers()[0]
+        stopped.kill()
         self.load.run(150, *self.cluster.alive())
         self.cluster.compact_logs()
         self.machine.settle()
         with self.load.running(*self.cluster.alive(), pause=0.05):
-            serve(away)
-            wait_until("a snapshot is installed", lambda: "snapshot installed" in away.log.read_text())
+            serve(stopped)
+            wait_until("a snapshot is installed", lambda: "snapshot installed" in stopped.log.read_text())
             self.load.await_more(6)
 
 
@@ -546,7 +546,7 @@ class Repair(ThreeNodes):
         self.form()
         self.load.run(100, *self.nodes)
         self.damaged = self.cluster.followers()[0]
-        await_reply(self.damaged, "RAFT.SNAPSHOT")
+        await_reply(self.damaged, "RAFT.CHECKPOINT")
         self.damaged.stop()
         for checkpoint in self.damaged.folder.glob("state*/checkpoint"):
             with open(checkpoint, "r+b") as file:

@@ -126,8 +126,8 @@ void Simulation::StopProposer(Node& node) {
 
 // The leader hands over and soon leads again, while forwarded writes wait in its queue or on their way to it.
 void Simulation::Reelect(Node& leader, NodeId interim) {
-  const Time away = 20000 + random_.Below(40000);
-  const Time until = now_ + 2 * away + random_.Below(150000);
+  const Time interval = 20000 + random_.Below(40000);
+  const Time until = now_ + 2 * interval + random_.Below(150000);
   if (random_.OneIn(2)) {
     leader.batching_stalled_until = until;
   } else {
@@ -136,8 +136,8 @@ void Simulation::Reelect(Node& leader, NodeId interim) {
   for (int i = 0; i < 3; ++i) {
     if (Node* const node = PickUp()) Write(*node, /*client=*/0, /*sequence=*/0);
   }
-  Schedule(away, EventKind::kTransfer, static_cast<uint32_t>(interim - 1));
-  Schedule(2 * away, EventKind::kTransfer, static_cast<uint32_t>(leader.id - 1));
+  Schedule(interval, EventKind::kTransfer, static_cast<uint32_t>(interim - 1));
+  Schedule(2 * interval, EventKind::kTransfer, static_cast<uint32_t>(leader.id - 1));
 }
 
 void Simulation::TransferTo(NodeId target) {

@@ -107,10 +107,10 @@ int main(int argc, char** argv) {
   bool met = true;
   const bool has_floors = total.events >= 2000000;
   std::string text = total.Format(has_floors, &met);
-  const auto& [voided, consented, repaired, spoiled] = poison_counts;
-  text += fmt::format("poison records: {} voided, {} by consent, {} repairs, {} spoiled states\n",
-                      voided, consented, repaired, spoiled);
-  if (has_floors && std::min({voided, consented, repaired, spoiled}) == 0) met = false;
+  const auto& [skipped, consented, repaired, executed_poison] = poison_counts;
+  text += fmt::format("poison records: {} skipped, {} by consent, {} repairs, {} spoiled states\n",
+                      skipped, consented, repaired, executed_poison);
+  if (has_floors && std::min({skipped, consented, repaired, executed_poison}) == 0) met = false;
   if (report) std::fputs(text.c_str(), stdout);
   std::printf(
       "%llu seeds, %llu events, %llu failed, %.1f s: %.0f simulated seconds a second, "

@@ -65,7 +65,7 @@ class PoisonSimulation {
     // These do not.
     raft::PoisonTracker tracker;
     State state;
-    std::set<RecordPosition> voided;
+    std::set<RecordPosition> to_skip;
     std::map<raft::NodeId, raft::PoisonReport> reports;
   };
 
@@ -95,7 +95,7 @@ class PoisonSimulation {
   void Start(Node& node) {
     node.up = true;
     node.state = node.checkpoint;
-    node.voided.clear();
+    node.to_skip.clear();
     node.reports.clear();
     node.tracker =
         raft::PoisonTracker(node.mark, node.state.applied, node.last_index, !node.recovering);
@@ -137,9 +137,9 @@ class PoisonSimulation {
       const LogEntry& next = At(tracker.seen() + 1);
       if (next.removed == node.id) tracker.OnRemoved();
       if (tracker.OnCommitted(next.entry, node.state.applied)) StoreMark(node);
-      if (const auto position = raft::ReadVoid(next.entry)) {
-        node.voided.insert(*position);
-        counts_.spoiled += tracker.report().spoiled;
+      if (const auto position = raft::ReadPoisonSkip(next.entry)) {
+        node.to_skip.insert(*position);
+        counts_.executed_poison += tracker.report().executed_poison;
         if (position->index <= node.state.applied && node.state.skipped.contains(*position))
           throw Violation("poison: a node that has skipped a record takes its state for spoiled");
       }
@@ -151,14 +151,14 @@ class PoisonSimulation {
       if (!ApplyRecord(node, {.index = next.entry.index, .record = i})) return Stop(node);
     }
     node.state.applied = next.entry.index;
-    const auto position = raft::ReadVoid(next.entry);
+    const auto position = raft::ReadPoisonSkip(next.entry);
     if (position && !node.state.skipped.contains(*position))
       throw Violation("poison: a node serves the effect of a voided record");
   }
 
   // Returns false if the node fails in the record.
   bool ApplyRecord(Node& node, RecordPosition position) {
-    if (node.voided.contains(position)) {
+    if (node.to_skip.contains(position)) {
       node.state.skipped.insert(position);
       return true;
     }
@@ -176,7 +176,7 @@ class PoisonSimulation {
   }
 
   static raft::PoisonReport ReportOf(const Node& node) {
-    return node.tracker.report().WithApplied(node.state.applied, node.tracker.void_index());
+    return node.tracker.report().WithApplied(node.state.applied, node.tracker.poison_skip_index());
   }
 
   // A report stays with its receiver, whatever happens to the sender.
@@ -286,27 +286,27 @@ class PoisonSimulation {
       if (finished_.contains(hold.position))
         throw Violation("poison: a finished record is voided without consent");
       proven_.insert(hold.position);
-      ++counts_.voided;
+      ++counts_.skipped;
     } else {
       if (!verdict.ahead.empty() || !(Happens(kConsent) || (healing_ && random_.OneIn(30)))) return;
       if (leader.tracker.report().stuck.index == 0) return Salvage();
       ++counts_.consented;
     }
     LogEntry next;
-    next.entry.data = raft::MakeVoid(hold.position);
+    next.entry.data = raft::MakePoisonSkip(hold.position);
     Append(std::move(next));
   }
 
   // Every voter is spoiled. A restart heals one whose checkpoint is older than the record.
   void Salvage() {
-    const auto spoiled_on_disk = [this](raft::NodeId id) {
+    const auto poison_on_disk = [this](raft::NodeId id) {
       const State& state = nodes_[id - 1].checkpoint;
       return std::ranges::any_of(log_, [&](const LogEntry& logged) {
-        const auto position = raft::ReadVoid(logged.entry);
+        const auto position = raft::ReadPoisonSkip(logged.entry);
         return position && position->index <= state.applied && !state.skipped.contains(*position);
       });
     };
-    lost_ = lost_ || std::ranges::all_of(membership_.voters, spoiled_on_disk);
+    lost_ = lost_ || std::ranges::all_of(membership_.voters, poison_on_disk);
     Stop(*leader_);
   }
 

@@ -7,10 +7,10 @@
 namespace kiwi::sim {
 
 struct PoisonCounts {
-  uint64_t voided = 0;     // by the cluster itself
+  uint64_t skipped = 0;    // by the cluster itself
   uint64_t consented = 0;  // by an operator
   uint64_t repaired = 0;   // holds that a snapshot has ended
-  uint64_t spoiled = 0;
+  uint64_t executed_poison = 0;
 };
 
 // Throws Violation if a finished record is voided without consent, if a node serves the effect of a voided record, or if the

@@ -59,7 +59,7 @@ def _builder(name, key, days):
     return builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), False), subject
 
 
-class Authority:
+class CA:
     """A certificate authority that writes its files into `folder`. `file` is its own certificate.
 
     With a `parent`, it is an intermediate authority.
@@ -95,23 +95,23 @@ class Authority:
 
 
 @functools.cache
-def authority():
+def shared_ca():
     """Returns the authority that all tests of this process share."""
     folder = tempfile.mkdtemp(prefix="kiwi-certificates-")
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
-    return Authority(folder)
+    return CA(folder)
 
 
 @functools.cache
 def node():
     """Returns the certificate of servers on loopback."""
-    return authority().issue("node")
+    return shared_ca().issue("node")
 
 
 @functools.cache
 def client():
     """Returns a client's certificate, which names no host."""
-    return authority().issue("client", hosts=(), usages=(CLIENT,))
+    return shared_ca().issue("client", hosts=(), usages=(CLIENT,))
 
 
 @functools.cache

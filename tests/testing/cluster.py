@@ -126,7 +126,7 @@ class Cluster:
         for node in self.alive():
             # This takes several attempts, since a leader keeps entries for a follower that was active recently.
             self._wait(f"node {node.id} has compacted its log up to index {last}",
-                       lambda: node.ask("RAFT.SNAPSHOT") == "OK" and node.status()["first_index"] > last)
+                       lambda: node.ask("RAFT.CHECKPOINT") == "OK" and node.status()["first_index"] > last)
 
     def describe(self):
         """Returns the Raft state of all members in one line."""

@@ -44,18 +44,18 @@ class TaskQueue {
   }
   // Lets a task wait for room, after TryPush has refused it. The caller must then call Admit,
   // because a consumer may have made room meanwhile.
-  WaitTicket Wait(Task* task, Affinity affinity) {
+  WaitId Wait(Task* task, Affinity affinity) {
     WriterLock lock(mu_);
     task->OnWaitBegins();
-    const WaitTicket ticket = refused_.fetch_add(1, std::memory_order_relaxed) + 1;
-    waiting_.emplace_hint(waiting_.end(), ticket, Entry{task, affinity});
+    const WaitId wait_id = refused_.fetch_add(1, std::memory_order_relaxed) + 1;
+    waiting_.emplace_hint(waiting_.end(), wait_id, Entry{task, affinity});
     has_waiting_.store(true, std::memory_order_seq_cst);
-    return ticket;
+    return wait_id;
   }
   // Removes a waiting task. Returns false if it has entered the queue already.
-  bool Withdraw(WaitTicket ticket) {
+  bool Withdraw(WaitId wait_id) {
     WriterLock lock(mu_);
-    const auto found = waiting_.find(ticket);
+    const auto found = waiting_.find(wait_id);
     if (found == waiting_.end()) return false;
     EndWait(found);
     return true;
@@ -128,7 +128,7 @@ class TaskQueue {
     alignas(64) moodycamel::ConcurrentQueue<Entry> queue;
     moodycamel::ProducerToken producer{queue};
   };
-  using Waiters = std::map<WaitTicket, Entry>;
+  using Waiters = std::map<WaitId, Entry>;
 
   Lane& LaneOf(Affinity affinity) { return lanes_[static_cast<size_t>(affinity)]; }
   bool full() const KIWI_REQUIRES(mu_) { return depth() >= capacity_; }
@@ -197,9 +197,9 @@ class SleepGate {
   std::atomic<bool> pending_{false};  // a wake-up while nobody was asleep
 
   Mutex mu_;
-  CondVar ticket_granted_;
+  CondVar wakeup_granted_;
   int asleep_ KIWI_GUARDED_BY(mu_) = 0;   // inside WaitForToken
-  int tickets_ KIWI_GUARDED_BY(mu_) = 0;  // Wake-ups not consumed yet; at most asleep_.
+  int wakeups_ KIWI_GUARDED_BY(mu_) = 0;  // Wake-ups not consumed yet; at most asleep_.
 };
 
 inline void SleepGate::Wake(int n) {
@@ -212,9 +212,9 @@ inline void SleepGate::Wake(int n) {
     if (waiting_.load(std::memory_order_seq_cst) == 0) return;
   }
   MutexLock lock(mu_);
-  for (; n > 0 && tickets_ < asleep_; --n) {
-    ++tickets_;
-    ticket_granted_.NotifyOne();
+  for (; n > 0 && wakeups_ < asleep_; --n) {
+    ++wakeups_;
+    wakeup_granted_.NotifyOne();
   }
   // Set pending_ for a thread that is in Sleep but not waiting yet. WaitForToken checks it under the mutex.
   if (n > 0) pending_.store(true, std::memory_order_seq_cst);
@@ -225,12 +225,12 @@ inline void SleepGate::WaitForToken(int timeout_ms) {
   MutexLock lock(mu_);
   if (pending_.exchange(false, std::memory_order_seq_cst)) return;
   ++asleep_;
-  while (tickets_ == 0) {
+  while (wakeups_ == 0) {
     const auto left = deadline - std::chrono::steady_clock::now();
     if (left <= std::chrono::nanoseconds(0)) break;
-    ticket_granted_.WaitFor(mu_, left);
+    wakeup_granted_.WaitFor(mu_, left);
   }
-  if (tickets_ > 0) --tickets_;
+  if (wakeups_ > 0) --wakeups_;
   --asleep_;
 }
 

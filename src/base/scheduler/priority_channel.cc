@@ -132,17 +132,17 @@ bool PriorityChannel::TryPushBehindFast(Task* task, Priority priority) {
   return impl_->levels[static_cast<size_t>(priority)].TryPushBehindFast(task);
 }
 
-WaitTicket PriorityChannel::Push(Task* task, Priority priority, Affinity affinity) {
+WaitId PriorityChannel::Push(Task* task, Priority priority, Affinity affinity) {
   if (TryPush(task, priority, affinity)) [[likely]]
     return kDidNotWait;
   const auto l = static_cast<size_t>(priority);
-  const WaitTicket ticket = impl_->levels[l].Wait(task, affinity);
+  const WaitId wait_id = impl_->levels[l].Wait(task, affinity);
   impl_->Admit(l, /*on_loop=*/false);
-  return ticket;
+  return wait_id;
 }
 
-bool PriorityChannel::Withdraw(WaitTicket ticket, Priority priority) {
-  return impl_->levels[static_cast<size_t>(priority)].Withdraw(ticket);
+bool PriorityChannel::Withdraw(WaitId wait_id, Priority priority) {
+  return impl_->levels[static_cast<size_t>(priority)].Withdraw(wait_id);
 }
 
 Task* PriorityChannel::TryPopForWorker() {

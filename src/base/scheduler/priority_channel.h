@@ -32,8 +32,8 @@ class Task {
 };
 
 // Identifies a task that waits for room in its level, for PriorityChannel::Withdraw.
-using WaitTicket = uint64_t;
-inline constexpr WaitTicket kDidNotWait = 0;
+using WaitId = uint64_t;
+inline constexpr WaitId kDidNotWait = 0;
 
 enum class Affinity : uint8_t {
   kAny,         // fast: a net loop may run it
@@ -62,9 +62,9 @@ class PriorityChannel {
   PriorityChannel(const PriorityChannel&) = delete;
   PriorityChannel& operator=(const PriorityChannel&) = delete;
 
-  // Queues the task. If the level is full, the task waits for room, and its ticket is returned.
+  // Queues the task. If the level is full, the task waits for room, and its WaitId is returned.
   // Producers must limit their waiting tasks: a connection has at most one.
-  WaitTicket Push(Task* task, Priority priority, Affinity affinity);
+  WaitId Push(Task* task, Priority priority, Affinity affinity);
   // Queues the task like Push, but returns false if it would have to wait.
   bool TryPush(Task* task, Priority priority, Affinity affinity);
   // Queues a kWorkerOnly task that becomes available only after the level's earlier kAny tasks have
@@ -72,7 +72,7 @@ class PriorityChannel {
   // this, and it must then call TryPopInline as for a kAny task.
   bool TryPushBehindFast(Task* task, Priority priority);
   // Takes a waiting task back. Returns false if it has entered its level, and so runs or has run.
-  bool Withdraw(WaitTicket ticket, Priority priority);
+  bool Withdraw(WaitId wait_id, Priority priority);
 
   // Both return the next task, or null. TryPopInline is for net loops, and returns only kAny tasks.
   // A task whose push is not finished may be missed. The pushing thread then wakes a worker for it

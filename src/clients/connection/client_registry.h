@@ -18,7 +18,7 @@
 #include "base/function_ref.h"
 #include "base/metrics/report.h"
 #include "base/mutex.h"
-#include "base/strangers.h"
+#include "base/unauthenticated.h"
 #include "commands/core/client_info.h"
 #include "commands/core/pubsub_view.h"
 

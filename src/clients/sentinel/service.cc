@@ -147,8 +147,8 @@ acl::AuditClient SentinelSession::Audited() const {
           .sentinel_port = true};
 }
 
-void SentinelSession::RefuseStranger(const commands::Command& command, Args args,
-                                     Reply& reply) const {
+void SentinelSession::RefuseUnauthenticated(const commands::Command& command, Args args,
+                                            Reply& reply) const {
   constexpr std::string_view kError = "NOAUTH Authentication required.";
   acl::AuditLog& audit = *identity_->audit;
   if (const auto call = audit.Describe(command, args, acl::AuditResult::kRefused, kError))
@@ -188,7 +188,7 @@ void SentinelSession::Execute(Args args, Reply& reply) {
     return reply.Error(CommandTable::ArityError(*command));
   }
   if (!IsAuthenticated() && !command->Is(commands::kNoAuth)) {
-    return RefuseStranger(*command, args, reply);
+    return RefuseUnauthenticated(*command, args, reply);
   }
   if (subscriptions() > 0 && !reply.resp3() && !command->Is(commands::kWhileSubscribed)) {
     return reply.Error("ERR Can't execute '" + command->full_name +

@@ -11,7 +11,7 @@
 #include <string>
 #include <string_view>
 
-#include "base/strangers.h"
+#include "base/unauthenticated.h"
 #include "clients/connection/handshake.h"
 #include "commands/acl/audit_log.h"
 #include "commands/core/cluster_state.h"
@@ -67,7 +67,7 @@ class SentinelSession final : public net::Connection::Handler, private commands:
   // Returns null for a command that the Sentinel port does not offer.
   static Method MethodOf(const commands::Command* command);
   acl::AuditClient Audited() const;
-  void RefuseStranger(const commands::Command& command, Args args, Reply& reply) const;
+  void RefuseUnauthenticated(const commands::Command& command, Args args, Reply& reply) const;
   void Execute(Args args, Reply& reply);
   int port() const { return uses_tls() ? identity_->tls_port : identity_->port; }
   commands::ClusterState Describe() const { return identity_->describe().For(uses_tls()); }

@@ -128,7 +128,7 @@ Status ClusterConfig::PresumeNewestUsers() {
   // A sole voter needs no scan of the log: it applies all entries before serving, unless it is stuck at a record.
   const raft::ApplyMark& last_run = engine_.node().options().last_run;
   if (initial.membership.voters != std::vector<raft::NodeId>{engine_.node().id()} ||
-      last_run.void_index > engine_.loaded_index() || last_run.failures != 0) {
+      last_run.poison_skip_index > engine_.loaded_index() || last_run.failures != 0) {
     const Status read = request::ApplyUserChanges(log, engine_.loaded_index() + 1, newest);
     if (!read.ok())
       KIWI_LOG(kWarn, "cannot read the newest users from the log error=\"{}\"", read.ToString());

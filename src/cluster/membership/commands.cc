@@ -223,7 +223,9 @@ void IdentityCall(Context& ctx) {
 
 // --- poison records ---
 
-void VoidRecord(Context& ctx) { ReplyChange(ctx, ctx.server->membership->admin.Void(ctx.args[1])); }
+void SkipPoison(Context& ctx) {
+  ReplyChange(ctx, ctx.server->membership->admin.SkipPoison(ctx.args[1]));
+}
 
 void Unban(Context& ctx) {
   const std::string_view args[] = {kUnbanCommand, ctx.args[1]};
@@ -290,7 +292,7 @@ constexpr CommandSpec kRaftCommands[] = {
          {.audited = {1, 1, 1}}),
     Spec("raft.unban", Unban, 2, kWithData, kNoKeys,
          {"index:record", "7.0.0", kReplicated, "Allows the call of a voided record again."}),
-    Spec("raft.void", VoidRecord, 2, kWithData | kLoading, kNoKeys,
+    Spec("raft.skip_poison", SkipPoison, 2, kWithData | kLoading, kNoKeys,
          {"index:record", "7.0.0", kReplicated,
           "Skips the record at which this leader is stuck, although a node may have finished it."},
          {.for_recovery = true}),

@@ -374,7 +374,7 @@ Result<NextStart> IdentityService::ReadNextStart() const {
 
 Result<std::string> IdentityService::CheckRestart(bool needs_keys) const {
   KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
-  KIWI_RETURN_IF_ERROR(local_.engine->CheckRoom());
+  KIWI_RETURN_IF_ERROR(local_.engine->CheckFreeSpace());
   if (needs_keys) KIWI_RETURN_IF_ERROR(start.keys->CheckHas(local_.engine->needed_keys()));
   return Encode(start.peers);
 }

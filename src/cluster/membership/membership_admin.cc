@@ -133,10 +133,10 @@ Result<std::string> MembershipAdmin::Call(std::string_view request) {
   return identity_->Serve(*decoded);
 }
 
-Status MembershipAdmin::Void(std::string_view position) {
+Status MembershipAdmin::SkipPoison(std::string_view position) {
   const std::optional<raft::RecordPosition> parsed = raft::RecordPosition::Parse(position);
   if (!parsed) return {StatusCode::kInvalidArgument, "a position has the form INDEX:RECORD"};
-  KIWI_RETURN_IF_ERROR(local_.node().poison().Void(*parsed));
+  KIWI_RETURN_IF_ERROR(local_.node().poison().SkipPoison(*parsed));
   // Restart a single node, so that it applies the users and settings of its configuration file. It could not
   // do so while it was stuck.
   if (local_.node().membership().members.size() <= 1) request_restart_();

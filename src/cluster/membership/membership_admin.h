@@ -76,7 +76,7 @@ class MembershipAdmin {
   // Serves an encoded identity::Request on a node without a raft port.
   Result<std::string> Call(std::string_view request);
   // Skips (voids) the log record at `position`, given as INDEX:RECORD, which this leader is unable to apply.
-  Status Void(std::string_view position);
+  Status SkipPoison(std::string_view position);
 
  private:
   void DescribeMembers(const raft::NodeStatus& status, bool tls, ClusterReport* report);

@@ -201,7 +201,7 @@ void ReplyMatchingKeys(Context& ctx, const KeyPattern& pattern, std::string curs
                     std::vector<std::string>(keys.begin(), keys.end())](resp::ReplyWriter& reply) {
     std::vector<std::string_view> found;
     for (const std::string& key : copies) {
-      if (pattern.hopeless()) {
+      if (pattern.too_complex()) {
         reply.Error("ERR the pattern is too complex for this many keys; use a lower COUNT");
         return true;
       }

@@ -35,9 +35,9 @@ namespace kiwi::acl {
 // The priority of an audit line, by who can cause it. Each class may fill a smaller share of the queue than the one
 // before it, so a flood of its lines cannot displace more important ones.
 enum class AuditClass : uint8_t {
-  kAction,    // A permitted command. May use the whole queue.
-  kAccess,    // A user's login or denial. May use half of the queue.
-  kStranger,  // Caused without a login. May use a quarter of the queue, at a limited rate.
+  kAction,           // A permitted command. May use the whole queue.
+  kAccess,           // A user's login or denial. May use half of the queue.
+  kUnauthenticated,  // Caused without a login. May use a quarter of the queue, at a limited rate.
 };
 
 // Appends lines to the audit log file on a writer thread. Thread-safe.
@@ -69,9 +69,9 @@ class AuditFile {
 
 namespace {
 
-// The rate limit for lines caused by clients without a login: a burst of kStrangerBurst, and then one per interval.
-constexpr int64_t kStrangerBurst = 1000;
-constexpr int64_t kStrangerIntervalNs = 100'000'000;
+// The rate limit for lines caused by clients without a login: a burst of kUnauthenticatedBurst, and then one per interval.
+constexpr int64_t kUnauthenticatedBurst = 1000;
+constexpr int64_t kUnauthenticatedIntervalNs = 100'000'000;
 // The interval at which the writer syncs the file and reports losses.
 constexpr int64_t kAuditSyncNs = 1'000'000'000;
 constexpr int64_t kAuditStopNs = 2'000'000'000;
@@ -94,7 +94,7 @@ class AuditFile::Queue {
 
   void Add(std::string_view line, AuditClass line_class) KIWI_EXCLUDES(mu_) {
     MutexLock lock(mu_);
-    if (line_class == AuditClass::kStranger && !AdmitStranger()) {
+    if (line_class == AuditClass::kUnauthenticated && !AdmitUnauthenticated()) {
       ++stats_.lost_by_rate;
     } else if (stats_.queued_bytes + line.size() > bytes_max_ >> static_cast<int>(line_class)) {
       ++stats_.lost_by_overflow;
@@ -137,10 +137,12 @@ class AuditFile::Queue {
   }
 
  private:
-  bool AdmitStranger() KIWI_REQUIRES(mu_) {
+  bool AdmitUnauthenticated() KIWI_REQUIRES(mu_) {
     const int64_t now_ns = SystemClock().MonotonicNs();
-    if (strangers_paid_ns_ - now_ns >= kStrangerBurst * kStrangerIntervalNs) return false;
-    strangers_paid_ns_ = std::max(strangers_paid_ns_, now_ns) + kStrangerIntervalNs;
+    if (unauthenticated_paid_ns_ - now_ns >= kUnauthenticatedBurst * kUnauthenticatedIntervalNs)
+      return false;
+    unauthenticated_paid_ns_ =
+        std::max(unauthenticated_paid_ns_, now_ns) + kUnauthenticatedIntervalNs;
     return true;
   }
 
@@ -204,8 +206,8 @@ class AuditFile::Queue {
   CondVar changed_;
   std::string added_ KIWI_GUARDED_BY(mu_);
   AuditStats stats_ KIWI_GUARDED_BY(mu_);
-  // The state of the rate limit in AdmitStranger: the time from which a full burst is allowed again.
-  int64_t strangers_paid_ns_ KIWI_GUARDED_BY(mu_) = 0;
+  // The state of the rate limit in AdmitUnauthenticated: the time from which a full burst is allowed again.
+  int64_t unauthenticated_paid_ns_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t stop_by_ns_ KIWI_GUARDED_BY(mu_) = 0;
   bool ended_ KIWI_GUARDED_BY(mu_) = false;
 };
@@ -391,7 +393,7 @@ void AuditLog::AddCall(const AuditClient& client, const AuditCall& call) {
   if (call.count > 1) line["count"] = call.count;
   const AuditClass of_user =
       call.result == AuditResult::kDenied ? AuditClass::kAccess : AuditClass::kAction;
-  file_->Add(EndAuditLine(line), client.user ? of_user : AuditClass::kStranger);
+  file_->Add(EndAuditLine(line), client.user ? of_user : AuditClass::kUnauthenticated);
 }
 
 void AuditLog::AddLogin(const AuditClient& client, bool accepted, LoginMethod method) {
@@ -401,8 +403,9 @@ void AuditLog::AddLogin(const AuditClient& client, bool accepted, LoginMethod me
   if (method == LoginMethod::kCertificate) line["method"] = "certificate";
   line["result"] = accepted ? "ok" : "denied";
   // Rate-limit logins on the Sentinel port like failed ones, because that port may have no password.
-  const bool stranger = !accepted || client.sentinel_port;
-  file_->Add(EndAuditLine(line), stranger ? AuditClass::kStranger : AuditClass::kAccess);
+  const bool unauthenticated = !accepted || client.sentinel_port;
+  file_->Add(EndAuditLine(line),
+             unauthenticated ? AuditClass::kUnauthenticated : AuditClass::kAccess);
 }
 
 void AuditLog::AddAdmission(uint64_t member, std::string_view address) {
@@ -420,9 +423,9 @@ void AuditLog::AddRecovery(std::string_view request) {
   file_->Add(EndAuditLine(line), AuditClass::kAction);
 }
 
-void AuditLog::AddVoid(std::string_view position, std::string_view command) {
+void AuditLog::AddPoisonSkip(std::string_view position, std::string_view command) {
   if (!enabled()) return;
-  AuditLine line = BeginAuditLine(*clock_, options_.node_id, "void");
+  AuditLine line = BeginAuditLine(*clock_, options_.node_id, "skip_poison");
   line["position"] = position;
   line["command"] = AuditText(command);
   file_->Add(EndAuditLine(line), AuditClass::kAction);

@@ -110,7 +110,7 @@ class AuditLog {
   // authorized by the raft secret.
   void AddRecovery(std::string_view request);
   // Records that this node has skipped a log record that an operator has voided.
-  void AddVoid(std::string_view position, std::string_view command);
+  void AddPoisonSkip(std::string_view position, std::string_view command);
 
  private:
   const AuditOptions options_;

@@ -20,10 +20,10 @@ class KeyPattern {
   explicit KeyPattern(std::string_view glob, Budget* budget = nullptr);
 
   bool Matches(std::string_view text) const;
-  // slow() and hopeless() say whether matching has been expensive since the last Forget(). Once slow() is true, further
-  // matching must wait until the stripes are released. Once hopeless() is true, the scan must end.
+  // slow() and too_complex() say whether matching has been expensive since the last Forget(). Once slow() is true, further
+  // matching must wait until the stripes are released. Once too_complex() is true, the scan must end.
   bool slow() const { return excess_ > kSlowExcess; }
-  bool hopeless() const { return excess_ > kHopelessExcess; }
+  bool too_complex() const { return excess_ > kTooComplexExcess; }
   void Forget() { excess_ = 0; }
   bool literal() const { return kind_ == Kind::kLiteral; }  // Matches only itself.
 
@@ -31,7 +31,7 @@ class KeyPattern {
   enum class Kind : uint8_t { kAll, kNothing, kLiteral, kGlob };
 
   static constexpr size_t kSlowExcess = 200'000;  // Matching steps, about a millisecond.
-  static constexpr size_t kHopelessExcess = 500'000'000;
+  static constexpr size_t kTooComplexExcess = 500'000'000;
 
   std::string glob_;
   Kind kind_;

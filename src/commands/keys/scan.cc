@@ -178,7 +178,7 @@ void ScanInSteps(Keyspace& keyspace, int db_index, const AccessContext& access, 
     keys.ForEach([&](std::string_view key) {
       if (options.match.Matches(key)) scan.Add(key);
     });
-  } while (cursor != 0 && left > 0 && !options.match.hopeless());
+  } while (cursor != 0 && left > 0 && !options.match.too_complex());
   scan.End(cursor);
 }
 
@@ -198,7 +198,7 @@ bool WriteKeys(KeyCursor& cursor, const KeyPattern& pattern, ReplyWriter& reply)
   KeyList keys;
   KeyCursor::Step step = KeyCursor::Step::kMore;
   while ((step = cursor.Next(&keys)) == KeyCursor::Step::kMore) {
-    if (pattern.hopeless()) {
+    if (pattern.too_complex()) {
       buffer.resize(begin);
       reply.Error(kPatternTooComplex);
       return true;
@@ -224,10 +224,11 @@ void Keys(Context& ctx) {
   } else if (few || ctx.deferred == nullptr) {
     SpendOnWalk(ctx, UINT64_MAX);
     ctx.db.ForEach([&](const Object& object) {
-      if (ctx.deferred != nullptr ? pattern.slow() : pattern.hopeless()) return;
+      if (ctx.deferred != nullptr ? pattern.slow() : pattern.too_complex()) return;
       if (pattern.Matches(object.key())) keys.push_back(object.key());
     });
-    if (ctx.deferred == nullptr && pattern.hopeless()) return ctx.reply.Error(kPatternTooComplex);
+    if (ctx.deferred == nullptr && pattern.too_complex())
+      return ctx.reply.Error(kPatternTooComplex);
   }
   if (ctx.deferred == nullptr || pattern.literal() || (few && !pattern.slow())) {
     ctx.reply.Array(keys.size());

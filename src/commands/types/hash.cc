@@ -283,12 +283,12 @@ void DeferHscan(Context& ctx, const Object& object, const ScanOptions& options) 
   ctx.deferred->Add(ctx.reply, 0, [=, match = options.match](ReplyWriter& reply) {
     ScanReply scan(reply);
     cursor->ForEach([&](HashField pair) {
-      if (match.hopeless() || !match.Matches(pair.field)) return;
+      if (match.too_complex() || !match.Matches(pair.field)) return;
       scan.Add(pair.field);
       if (with_values) scan.Add(pair.value);
     });
-    match.hopeless() ? scan.Fail("ERR the pattern is too complex for this many fields")
-                     : scan.End(cursor->begin());
+    match.too_complex() ? scan.Fail("ERR the pattern is too complex for this many fields")
+                        : scan.End(cursor->begin());
     return true;
   });
 }

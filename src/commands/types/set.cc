@@ -240,10 +240,10 @@ void DeferSscan(Context& ctx, const Object& object, const ScanOptions& options) 
   ctx.deferred->Add(ctx.reply, 0, [cursor, match = options.match](ReplyWriter& reply) {
     ScanReply scan(reply);
     cursor->ForEach([&](HashField pair) {
-      if (!match.hopeless() && match.Matches(pair.field)) scan.Add(pair.field);
+      if (!match.too_complex() && match.Matches(pair.field)) scan.Add(pair.field);
     });
-    match.hopeless() ? scan.Fail("ERR the pattern is too complex for this many members")
-                     : scan.End(cursor->begin());
+    match.too_complex() ? scan.Fail("ERR the pattern is too complex for this many members")
+                        : scan.End(cursor->begin());
     return true;
   });
 }

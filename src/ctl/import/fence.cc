@@ -200,18 +200,18 @@ Status Sentinels::VisitAll(const Visitor& visit) {
     return visit(sentinel, client, master);
   };
   Status first;
-  std::map<std::string, int64_t> away;
+  std::map<std::string, int64_t> unreachable;
   for (size_t next = 0; next < sentinels_.size();) {  // The list grows meanwhile.
     const Sentinel& sentinel = sentinels_[next++];
     const Status status = Visit(sentinel, explore);
     if (status.code() == StatusCode::kNetwork || status.code() == StatusCode::kMismatch) {
       report_->Warn(std::string(status.message()));
-      ++away[sentinel.master_name];
+      ++unreachable[sentinel.master_name];
     } else {
       KeepFirstError(&first, status);
     }
   }
-  for (const auto& [name, count] : away) {
+  for (const auto& [name, count] : unreachable) {
     if (count < quorums[name]) continue;
     KeepFirstError(&first, {StatusCode::kUnavailable,
                             std::to_string(count) + " Sentinels of " + name +

@@ -514,7 +514,7 @@ class Rebuild {
     KIWI_RETURN_IF_ERROR(CheckLogContinues(log, meta_.index));
     KIWI_RETURN_IF_ERROR(
         ForEachEntry(log, meta_.index + 1, raft::kNoLimit, [this](const raft::Entry& entry) {
-          if (const auto position = raft::ReadVoid(entry)) Void(*position);
+          if (const auto position = raft::ReadPoisonSkip(entry)) SkipPoison(*position);
           return ForEachCommand(entry, [](const auto& command) { return CheckKnown(command); });
         }));
     KIWI_RETURN_IF_ERROR(lua::ReserveApplyInterpreter());
@@ -537,8 +537,8 @@ class Rebuild {
   const std::string& left_out() const { return left_out_; }
 
  private:
-  void Void(raft::RecordPosition position) {
-    applier_.Void(position);
+  void SkipPoison(raft::RecordPosition position) {
+    applier_.SkipPoison(position);
     if (position.index <= meta_.index)
       PrintWarning("the checkpoint contains the voided record " + position.ToString());
   }

@@ -358,7 +358,7 @@ Status CheckNotStuck(ClusterClientOptions options) {
       "Voiding it then undoes an acknowledged write, and later commands may give other\n"
       "results than their clients saw.\n"
       "docs/guides/poison.md lists safer ways, such as starting the members that are down.\n"
-      "To void the record: {} recover --void {}",
+      "To void the record: {} recover --skip-poison {}",
       WriteFault(*status), CtlCommand(options, options.nodes), (*status)["stuck_at"].text));
 }
 

@@ -54,7 +54,7 @@ Expiry OwnExpiry(std::string name, SSL_CTX* context) {
   return first;
 }
 
-Expiry AuthorityExpiry(SSL_CTX* context) {
+Expiry CaExpiry(SSL_CTX* context) {
   Expiry first{.certificate = "ca"};
   STACK_OF(X509_OBJECT)* const all = X509_STORE_get0_objects(SSL_CTX_get_cert_store(context));
   for (int i = 0; i < sk_X509_OBJECT_num(all); ++i) {
@@ -248,7 +248,7 @@ Result<std::shared_ptr<const Context>> Context::Load(const ContextOptions& optio
     context->expiries_.push_back(OwnExpiry("client", context->client_.get()));
   }
   if (!options.ca_cert_file.empty()) {
-    context->expiries_.push_back(AuthorityExpiry(context->client_.get()));
+    context->expiries_.push_back(CaExpiry(context->client_.get()));
   }
   return std::shared_ptr<const Context>(context);
 }

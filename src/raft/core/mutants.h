@@ -83,13 +83,13 @@
   X(kProofFromLostLog, "the end of a truncated log bounds what the node has finished")            \
   X(kProofFromKill, "the mark of a slow record proves that it did not finish")                    \
   X(kPromiseBroken, "a node with proof tries the record again after a restart")                   \
-  X(kVoidIgnoresSilent, "a member that does not report is not waited for")                        \
-  X(kVoidIgnoresLearners, "only voters are asked")                                                \
-  X(kVoidIgnoresLeftDisks, "a disk that has left since the record is forgotten")                  \
-  X(kVoidWithoutProof, "being stuck counts as proof")                                             \
+  X(kPoisonSkipIgnoresSilent, "a member that does not report is not waited for")                  \
+  X(kPoisonSkipIgnoresLearners, "only voters are asked")                                          \
+  X(kPoisonSkipIgnoresLeftDisks, "a disk that has left since the record is forgotten")            \
+  X(kPoisonSkipWithoutProof, "being stuck counts as proof")                                       \
   X(kRemovedNodeApplies, "a removed node finishes later records")                                 \
-  X(kFinishedIgnoresVoid, "a node that has finished a voided record goes on")                     \
-  X(kCheckpointBeforeVoid, "a checkpoint ends between a record and its void")
+  X(kFinishedIgnoresPoisonSkip, "a node that has finished a voided record goes on")               \
+  X(kCheckpointBeforePoisonSkip, "a checkpoint ends between a record and its void")
 
 #ifdef KIWI_MUTANTS
 #include <cstdint>

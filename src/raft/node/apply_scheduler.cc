@@ -127,7 +127,7 @@ bool ApplyScheduler::ApplyOne(const Committed& committed, MayBlock may_block) {
     return false;
   }
   // This entry voids a poison record. Request a checkpoint, or every restart would have to scan the log ahead for it.
-  if (entry.index == tracker_.void_index()) (void)parts_.checkpoints->Request();
+  if (entry.index == tracker_.poison_skip_index()) (void)parts_.checkpoints->Request();
   parts_.applied->SetPosition(entry.term, entry.index);
   parts_.proposer->OnApplied(entry.term);
   ++since_checkpoint_.entries;
@@ -195,7 +195,8 @@ void ApplyScheduler::Track(const Entry& entry) {
   if (!tracker_.OnCommitted(entry, parts_.applied->index())) [[likely]]
     return;
   mark_stored_ = false;
-  if (const std::optional<RecordPosition> voided = ReadVoid(entry)) parts_.machine->Void(*voided);
+  if (const std::optional<RecordPosition> skipped = ReadPoisonSkip(entry))
+    parts_.machine->SkipPoison(*skipped);
   if (const RecordPosition stuck = tracker_.report().stuck; stuck.index == entry.index)
     tracker_.SetRecord(parts_.machine->Summarize(entry, stuck.record));
 }

@@ -36,7 +36,7 @@ bool ReadTraces(std::string_view* in, std::vector<EntryTrace>* traces) {
   });
 }
 
-std::string EncodeVoid(std::string_view position) {
+std::string EncodePoisonSkip(std::string_view position) {
   const std::string_view args[] = {"_void", position};
   std::string data;
   AppendEnvelope({.time = {}}, &data);
@@ -60,13 +60,13 @@ std::string RecordPosition::ToString() const {
   return std::to_string(index) + ":" + std::to_string(record);
 }
 
-Payload MakeVoid(RecordPosition position) {
-  return std::make_shared<const std::string>(EncodeVoid(position.ToString()));
+Payload MakePoisonSkip(RecordPosition position) {
+  return std::make_shared<const std::string>(EncodePoisonSkip(position.ToString()));
 }
 
 // Runs for every entry, so it recognises a void entry by its fixed prefix instead of decoding it.
-std::optional<RecordPosition> ReadVoid(const Entry& entry) {
-  static const std::string kWithoutPosition = EncodeVoid("");
+std::optional<RecordPosition> ReadPoisonSkip(const Entry& entry) {
+  static const std::string kWithoutPosition = EncodePoisonSkip("");
   const std::string_view prefix(kWithoutPosition.data(), kWithoutPosition.size() - 1);
   if (entry.type != EntryType::kNormal || !entry.bytes().starts_with(prefix)) return std::nullopt;
   std::string_view in = entry.bytes().substr(prefix.size());

@@ -207,7 +207,7 @@ NodeStatus Node::GetStatus() const {
   status.damage_found = damage_.found.load();
   status.scrubs = damage_.scrubs.load();
   if (const Result<SnapshotMeta> snapshot = log_->GetSnapshot(); snapshot.ok())
-    status.snapshot_index = snapshot->index;
+    status.checkpoint_index = snapshot->index;
   status.log_bytes = log_->SizeBytes();
   status.entries_proposed = proposer_.entries_proposed();
   status.log_writes = writer_.writes();
@@ -254,9 +254,9 @@ void AddLogStats(const NodeStatus& status, const metrics::Rows& rows) {
       "applied_index",
       {"kiwi_raft_applied_index", "Index of the last applied entry; its rate is the apply rate."},
       status.applied_index);
-  rows.Gauge("snapshot_index",
-             {"kiwi_raft_snapshot_index", "Index of the last durable checkpoint."},
-             status.snapshot_index);
+  rows.Gauge("checkpoint_index",
+             {"kiwi_raft_checkpoint_index", "Index of the last durable checkpoint."},
+             status.checkpoint_index);
   rows.Gauge("log_bytes", {"kiwi_raft_log_bytes", "Size of the log."}, status.log_bytes);
   rows.Counter("entries_proposed",
                {"kiwi_raft_entries_proposed_total", "Entries created from clients' writes."},

@@ -53,7 +53,7 @@ struct NodeStatus {
   Term last_term = 0;
   LogIndex commit_index = 0;
   LogIndex applied_index = 0;
-  LogIndex snapshot_index = 0;
+  LogIndex checkpoint_index = 0;
   uint64_t log_bytes = 0;
   uint64_t entries_proposed = 0;
   uint64_t log_writes = 0;

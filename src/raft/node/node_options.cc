@@ -24,15 +24,15 @@ config::Rows NodeRows(NodeOptions& o) {
       Int("raft.leader-wait-ms", &o.leader_wait_ms, kFromField, 0, 600000, 0,
           "Milliseconds that requests wait for a leader before they are answered -LOADING. A write "
           "whose leader was lost waits twice as long for its outcome."),
-      Bytes("raft.snapshot-bytes", &o.checkpoints.growth_bytes, kFromField, 64 * kKiB, kUnbounded,
+      Bytes("raft.checkpoint-bytes", &o.checkpoints.growth_bytes, kFromField, 64 * kKiB, kUnbounded,
             kMutable,
             "Write a checkpoint when the log has grown by at least this much. The log before the "
             "checkpoint is then deleted.")
           .AtMost("raft.log-max-bytes"),
-      Int("raft.snapshot-percent", &o.checkpoints.growth_percent, kFromField, 0, 10000, kMutable,
+      Int("raft.checkpoint-percent", &o.checkpoints.growth_percent, kFromField, 0, 10000, kMutable,
           "Write a checkpoint only when the log has grown by this percentage of the data's memory. "
           "Higher values write less to the disk, but a restart after a crash takes longer."),
-      Int("raft.snapshot-entries", &o.checkpoints.entries, kFromField, 0, kUnbounded, 0,
+      Int("raft.checkpoint-entries", &o.checkpoints.entries, kFromField, 0, kUnbounded, 0,
           "Write a checkpoint after this many entries, whatever their size; 0: never. For tests."),
       Bytes("raft.log-max-bytes", &o.checkpoints.log_max_bytes, kFromField, kMiB, kUnbounded,
             kMutable,

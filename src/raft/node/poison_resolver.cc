@@ -28,13 +28,13 @@ void PoisonResolver::Publish(const PoisonTracker& tracker, bool mark_stored) {
   report_ = tracker.report();
   report_.disk_id = options_.disk_id;
   report_.proof = report_.proof && mark_stored;
-  void_index_ = tracker.void_index();
+  poison_skip_index_ = tracker.poison_skip_index();
   if (holds_.exchange(hold_.has_value()) && !hold_)
     KIWI_LOG(kInfo, "this node applies commands again applied={}", applied_->index());
 }
 
 PoisonReport PoisonResolver::OwnReport() const {
-  return report_.WithApplied(applied_->index(), void_index_);
+  return report_.WithApplied(applied_->index(), poison_skip_index_);
 }
 
 std::map<NodeId, PoisonReport> PoisonResolver::FreshReports() const {
@@ -90,7 +90,7 @@ void PoisonResolver::Resolve(Core& core) {
     (void)core.TransferLeadership(verdict.ahead[handovers_++ % verdict.ahead.size()]);
   }
   if (!LeadsAndHasSeenAll(core) || !verdict.obstacle.empty()) return;
-  if (core.Propose(MakeVoid(hold_->position)).ok()) {
+  if (core.Propose(MakePoisonSkip(hold_->position)).ok()) {
     KIWI_LOG(kWarn, "voiding a record that no member has finished position={} command={}",
              hold_->position.ToString(), hold_->record.command);
   }
@@ -107,13 +107,13 @@ Status PoisonResolver::ProposeWithConsent(Core& core, RecordPosition position) {
     return {StatusCode::kInvalidArgument,
             verdict.obstacle + ", so the record is no poison; that node will lead"};
   }
-  KIWI_RETURN_IF_ERROR(core.Propose(MakeVoid(position)).status());
+  KIWI_RETURN_IF_ERROR(core.Propose(MakePoisonSkip(position)).status());
   KIWI_LOG(kWarn, "voiding a record with an operator's consent position={} command={} risk=\"{}\"",
            position.ToString(), hold_->record.command, verdict.obstacle);
   return {};
 }
 
-Status PoisonResolver::Void(RecordPosition position) {
+Status PoisonResolver::SkipPoison(RecordPosition position) {
   Status status;
   driver_->Update([&](Core& core) { status = ProposeWithConsent(core, position); });
   KIWI_RETURN_IF_ERROR(status);

@@ -38,7 +38,7 @@ class PoisonResolver {
   // Makes all nodes skip the record at `position`, on an operator's request, and waits for the commit. Errors:
   // kNotLeader; kBusy: try again; kInvalidArgument: this node is not stuck there, or a voter has got further; kUnknownOutcome:
   // the outcome is unknown.
-  Status Void(RecordPosition position) KIWI_EXCLUDES(mu_);
+  Status SkipPoison(RecordPosition position) KIWI_EXCLUDES(mu_);
 
   // Returns true while a poison record keeps this node from applying commands, so that it must refuse clients.
   bool holds() const { return holds_.load(); }
@@ -79,7 +79,7 @@ class PoisonResolver {
   mutable Mutex mu_;
   std::optional<Hold> hold_ KIWI_GUARDED_BY(mu_);
   PoisonReport report_ KIWI_GUARDED_BY(mu_);
-  LogIndex void_index_ KIWI_GUARDED_BY(mu_) = 0;
+  LogIndex poison_skip_index_ KIWI_GUARDED_BY(mu_) = 0;
   std::map<NodeId, Heard> heard_ KIWI_GUARDED_BY(mu_);
   std::string obstacle_ KIWI_GUARDED_BY(mu_);
 };

@@ -26,7 +26,7 @@ bool MayDropDisk(const Entry& entry) {
 }
 
 bool IsAhead(const PoisonReport& other, const PoisonReport& own, const Hold& hold) {
-  if (other.spoiled) return false;
+  if (other.executed_poison) return false;
   if (own.stuck.index == 0) return true;
   return other.applied >= hold.position.index || other.stuck > hold.position;
 }
@@ -34,10 +34,10 @@ bool IsAhead(const PoisonReport& other, const PoisonReport& own, const Hold& hol
 // Returns why this member's report prevents voiding the record, or "" if it does not. `report` is null for a silent
 // member.
 std::string_view FindGap(const PoisonReport* report, const PoisonReport& own, const Hold& hold) {
-  if (report == nullptr) return KIWI_MUTANT(kVoidIgnoresSilent) ? "" : "does not answer";
+  if (report == nullptr) return KIWI_MUTANT(kPoisonSkipIgnoresSilent) ? "" : "does not answer";
   if (IsAhead(*report, own, hold)) return "has got past it";
   if (report->stuck != own.stuck || report->term != own.term) return "has not failed in it";
-  if (report->proof || KIWI_MUTANT(kVoidWithoutProof)) return "";
+  if (report->proof || KIWI_MUTANT(kPoisonSkipWithoutProof)) return "";
   return "cannot prove that it has never finished it";
 }
 
@@ -57,9 +57,9 @@ ApplyMark MarkRule::Failure(RecordPosition position, Term term, bool certain) co
   return mark;
 }
 
-PoisonReport PoisonReport::WithApplied(LogIndex index, LogIndex void_index) const {
+PoisonReport PoisonReport::WithApplied(LogIndex index, LogIndex poison_skip_index) const {
   PoisonReport report = *this;
-  if (!holds() && index >= void_index) report.applied = index;
+  if (!holds() && index >= poison_skip_index) report.applied = index;
   return report;
 }
 
@@ -69,7 +69,7 @@ PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membe
   PoisonVerdict verdict;
   for (const auto* const ids :
        {&membership.voters, &membership.voters_outgoing, &membership.learners}) {
-    if (ids == &membership.learners && KIWI_MUTANT(kVoidIgnoresLearners)) break;
+    if (ids == &membership.learners && KIWI_MUTANT(kPoisonSkipIgnoresLearners)) break;
     for (const NodeId id : *ids) {
       const Member* const member = membership.Find(id);
       const auto found = reports.find(id);
@@ -93,7 +93,7 @@ PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membe
     verdict.obstacle = "no leader has confirmed its entry yet";
   } else if (hold.record.internal) {
     verdict.obstacle = "the server itself has logged it";
-  } else if (hold.disk_left && !KIWI_MUTANT(kVoidIgnoresLeftDisks)) {
+  } else if (hold.disk_left && !KIWI_MUTANT(kPoisonSkipIgnoresLeftDisks)) {
     verdict.obstacle = "a member that has left since may have finished it";
   }
   return verdict;
@@ -108,8 +108,8 @@ PoisonTracker::PoisonTracker(const ApplyMark& last_run, LogIndex applied, LogInd
                              bool log_complete)
     : last_run_(last_run),
       seen_index_(applied),
-      void_index_(last_run.void_index),
-      void_term_(last_run.void_term),
+      poison_skip_index_(last_run.poison_skip_index),
+      poison_skip_term_(last_run.poison_skip_term),
       stuck_(last_run.stuck && last_run.position.index > applied) {
   OnLogComplete(last_index);
   if (!log_complete) OnLogIncomplete();
@@ -121,16 +121,16 @@ MarkRule PoisonTracker::rule() const {
   // The next run stays stuck only if this node may have told its peers that it never finished the record (`proof`).
   // Otherwise a restart retries the record, perhaps with more memory.
   rule.idle.stuck = rule.idle.proof && !KIWI_MUTANT(kPromiseBroken);
-  rule.idle.void_index = void_index_;
-  rule.idle.void_term = void_term_;
+  rule.idle.poison_skip_index = poison_skip_index_;
+  rule.idle.poison_skip_term = poison_skip_term_;
   return rule;
 }
 
 bool PoisonTracker::OnCommitted(const Entry& entry, LogIndex applied) {
   seen_index_ = entry.index;
   seen_term_ = entry.term;
-  if (const std::optional<RecordPosition> position = ReadVoid(entry)) [[unlikely]] {
-    OnVoid(entry, *position, applied);
+  if (const std::optional<RecordPosition> position = ReadPoisonSkip(entry)) [[unlikely]] {
+    OnPoisonSkip(entry, *position, applied);
     return true;
   }
   if (!stuck_) [[likely]]
@@ -142,20 +142,21 @@ bool PoisonTracker::OnCommitted(const Entry& entry, LogIndex applied) {
   return !stuck_ || entry.index == index;
 }
 
-void PoisonTracker::OnVoid(const Entry& entry, RecordPosition position, LogIndex applied) {
+void PoisonTracker::OnPoisonSkip(const Entry& entry, RecordPosition position, LogIndex applied) {
   if (position == last_run_.position) stuck_ = false;
-  if (position.index <= applied && !KIWI_MUTANT(kFinishedIgnoresVoid)) spoiled_ = true;
-  const bool pending = first_voided_ != 0 && applied < void_index_;
-  first_voided_ = pending ? std::min(first_voided_, position.index) : position.index;
+  if (position.index <= applied && !KIWI_MUTANT(kFinishedIgnoresPoisonSkip))
+    executed_poison_ = true;
+  const bool pending = first_skipped_ != 0 && applied < poison_skip_index_;
+  first_skipped_ = pending ? std::min(first_skipped_, position.index) : position.index;
   if (LooksAhead()) return;
-  void_index_ = entry.index;
-  void_term_ = entry.term;
+  poison_skip_index_ = entry.index;
+  poison_skip_term_ = entry.term;
 }
 
 void PoisonTracker::OnSnapshot(const SnapshotMeta& meta) {
   seen_index_ = meta.index;
   seen_term_ = meta.term;
-  spoiled_ = false;
+  executed_poison_ = false;
   if (meta.index >= last_run_.position.index) stuck_ = false;
 }
 
@@ -173,23 +174,23 @@ void PoisonTracker::OnLogIncomplete() {
 void PoisonTracker::OnRemoved() { removed_ = !KIWI_MUTANT(kRemovedNodeApplies); }
 
 bool PoisonTracker::MayCheckpoint(LogIndex applied) const {
-  return first_voided_ == 0 || applied < first_voided_ || applied >= void_index_ ||
-         KIWI_MUTANT(kCheckpointBeforeVoid);
+  return first_skipped_ == 0 || applied < first_skipped_ || applied >= poison_skip_index_ ||
+         KIWI_MUTANT(kCheckpointBeforePoisonSkip);
 }
 
 std::optional<Hold> PoisonTracker::hold() const {
   if (stuck_)
     return Hold{.position = last_run_.position, .record = record_, .disk_left = disk_left_};
-  if (spoiled_) return Hold{.position = {.index = void_index_}, .record = {}};
+  if (executed_poison_) return Hold{.position = {.index = poison_skip_index_}, .record = {}};
   return std::nullopt;
 }
 
 PoisonReport PoisonTracker::report() const {
-  if (!stuck_) return {.stuck = {}, .spoiled = spoiled_};
+  if (!stuck_) return {.stuck = {}, .executed_poison = executed_poison_};
   return {.stuck = last_run_.position,
           .term = last_run_.term,
           .proof = last_run_.proof,
-          .spoiled = spoiled_};
+          .executed_poison = executed_poison_};
 }
 
 }  // namespace kiwi::raft

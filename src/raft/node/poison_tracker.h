@@ -42,8 +42,8 @@ struct ApplyMark {
   bool stuck = false;       // The next run must not try the record.
   bool proof = false;       // No run has finished the record.
   // Index and term of the newest entry that voids a record. The next run scans ahead to it before applying anything.
-  LogIndex void_index = 0;
-  Term void_term = 0;
+  LogIndex poison_skip_index = 0;
+  Term poison_skip_term = 0;
 };
 
 // Tells the host which ApplyMark to store: `idle` normally, and Failure() when a record crashes or hangs.
@@ -77,15 +77,15 @@ struct PoisonReport {
   RecordPosition stuck;
   Term term = 0;
   bool proof = false;
-  bool spoiled = false;
+  bool executed_poison = false;
 
-  bool holds() const { return stuck.index != 0 || spoiled; }
+  bool holds() const { return stuck.index != 0 || executed_poison; }
   // Returns a copy with `applied` set to `index`. Leaves `applied` unset if the node has stopped applying, or has not
-  // yet applied the entry at `void_index`, because its snapshot would not get a peer past the poison record.
-  PoisonReport WithApplied(LogIndex index, LogIndex void_index) const;
+  // yet applied the entry at `poison_skip_index`, because its snapshot would not get a peer past the poison record.
+  PoisonReport WithApplied(LogIndex index, LogIndex poison_skip_index) const;
   static auto Fields(auto& r) {
     return std::tie(r.disk_id, r.applied, r.stuck.index, r.stuck.record, r.term, r.proof,
-                    r.spoiled);
+                    r.executed_poison);
   }
 };
 
@@ -128,32 +128,34 @@ class PoisonTracker {
   void SetRecord(RecordSummary record) { record_ = std::move(record); }
 
   // Returns false while the host must skip entries.
-  bool may_apply() const { return !stuck_ && !spoiled_ && !removed_ && !LooksAhead(); }
+  bool may_apply() const { return !stuck_ && !executed_poison_ && !removed_ && !LooksAhead(); }
   // Returns false if `applied` lies between a voided record and the entry that voids it.
   bool MayCheckpoint(LogIndex applied) const;
   bool log_complete() const { return log_complete_; }
   LogIndex seen() const { return seen_index_; }
-  LogIndex void_index() const { return void_index_; }
+  LogIndex poison_skip_index() const { return poison_skip_index_; }
   // Returns nullopt unless the node is stuck or spoiled.
   std::optional<Hold> hold() const;
   // Returns this node's report, without `incarnation` and `applied`, which the caller fills in.
   PoisonReport report() const;
 
  private:
-  bool LooksAhead() const { return seen_index_ < void_index_ && seen_term_ <= void_term_; }
-  void OnVoid(const Entry& entry, RecordPosition position, LogIndex applied);
+  bool LooksAhead() const {
+    return seen_index_ < poison_skip_index_ && seen_term_ <= poison_skip_term_;
+  }
+  void OnPoisonSkip(const Entry& entry, RecordPosition position, LogIndex applied);
 
   ApplyMark last_run_;
   RecordPosition bound_;
   bool log_complete_ = true;
   LogIndex seen_index_ = 0;
   Term seen_term_ = 0;
-  LogIndex void_index_ = 0;
-  Term void_term_ = 0;
+  LogIndex poison_skip_index_ = 0;
+  Term poison_skip_term_ = 0;
   // Index of the first voided record whose void entry is not applied yet, or 0 if no record was voided.
-  LogIndex first_voided_ = 0;
+  LogIndex first_skipped_ = 0;
   bool stuck_ = false;  // True if stuck at the record last_run_.position.
-  bool spoiled_ = false;
+  bool executed_poison_ = false;
   bool removed_ = false;
   bool disk_left_ = false;
   RecordSummary record_;

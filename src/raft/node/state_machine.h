@@ -144,7 +144,7 @@ class StateMachine {
   // Describes one record of the entry. `record` is its number, as in RecordPosition::record.
   virtual RecordSummary Summarize(const Entry& /*entry*/, uint64_t /*record*/) const { return {}; }
   // Makes Apply skip a record of a later entry.
-  virtual void Void(RecordPosition /*position*/) {}
+  virtual void SkipPoison(RecordPosition /*position*/) {}
 
   // --- Snapshots. Optional, but a node that needs compacted entries cannot catch up without them. ---
 

@@ -29,7 +29,7 @@ namespace kiwi::raft {
 class CallHub final : public Calls, private LinkOwner {
  public:
   // The id that both ends of a call connection use. No member has it.
-  static constexpr NodeId kStranger = ~NodeId{0};
+  static constexpr NodeId kNonMember = ~NodeId{0};
 
   // The arguments must outlive the hub.
   CallHub(const TransportOptions& options, fault::LinkFaults* faults, net::Loop* loop,
@@ -111,9 +111,9 @@ class CallHub final : public Calls, private LinkOwner {
   bool Separated(NodeId peer) const {
     return peer != kNoNode && faults_.Separated(options_.self, peer);
   }
-  bool Isolated() const { return Separated(kStranger); }
+  bool Isolated() const { return Separated(kNonMember); }
 
-  PeerIdentity Introduce(const Link& /*link*/) override { return {.id = kStranger}; }
+  PeerIdentity Introduce(const Link& /*link*/) override { return {.id = kNonMember}; }
   Status OnIntroduced(Link& /*link*/, const PeerIdentity& /*peer*/) override { return {}; }
   void OnEstablished(Link& link) override;
   void OnLinkMessage(Link& /*link*/, Message&& /*message*/) override {}

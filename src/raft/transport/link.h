@@ -12,7 +12,7 @@
 #include <string_view>
 
 #include "base/status.h"
-#include "base/strangers.h"
+#include "base/unauthenticated.h"
 #include "net/connection.h"
 #include "net/connector.h"
 #include "net/handshaker.h"

@@ -1037,7 +1037,7 @@ std::string Named(NodeId id) { return "node " + std::to_string(id); }
 }  // namespace
 
 PeerIdentity Transport::Impl::Introduce(const Link& link) {
-  if (link.stream() == StreamKind::kCalls) return {.id = CallHub::kStranger};
+  if (link.stream() == StreamKind::kCalls) return {.id = CallHub::kNonMember};
   const Group own = group();
   const std::shared_ptr<Peer> peer = FindPeer(link.peer());
   return {.cluster_id = own.cluster_id,

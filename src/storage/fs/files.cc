@@ -387,7 +387,7 @@ Status DiskFiles::SyncAll() const {
   return {};
 }
 
-bool DiskFiles::HasRoomForCopy() const {
+bool DiskFiles::HasSpaceForCopy() const {
   const Result<std::vector<std::string>> names = List();
   const Result<DiskSpace> disk = DiskSpaceOf(directory_);
   if (!names.ok() || !disk.ok()) return true;

@@ -75,7 +75,7 @@ class DiskFiles {
   // reads then return only what would survive a power failure.
   Status SyncAll() const;
   // Returns false if the disk's free space is known to be less than the size of the files.
-  bool HasRoomForCopy() const;
+  bool HasSpaceForCopy() const;
   // Writes, syncs and removes a file of this many bytes.
   Status ProveWritable(uint64_t bytes) const;
 

@@ -39,7 +39,7 @@ class ClosedSnapshot final : public Snapshot {
 };
 
 // Checks that the disk has room to open the engine, which rewrites its write-ahead logs and creates small files.
-Status ProveRoomToOpen(const DiskFiles& files, uint64_t leftover_bytes) {
+Status CheckSpaceToOpen(const DiskFiles& files, uint64_t leftover_bytes) {
   uint64_t bytes = uint64_t{1} << 20;
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, files.List());
   for (const std::string& name : names) {
@@ -168,8 +168,8 @@ Status ManagedBackend::Resume() {
   // Refuse if the folder was deleted or replaced, because the engine would open it as an empty database.
   KIWI_RETURN_IF_ERROR(watch_->Check().WithContext("cannot resume"));
   const bool full = engine_ && failure_.Get().code() == StatusCode::kNoSpace;
-  KIWI_RETURN_IF_ERROR(ProveRoomToOpen(DiskFiles(options_.path, options_.fault_fs),
-                                       full ? engine_->LeftoverBytes() : 0)
+  KIWI_RETURN_IF_ERROR(CheckSpaceToOpen(DiskFiles(options_.path, options_.fault_fs),
+                                        full ? engine_->LeftoverBytes() : 0)
                            .WithContext("cannot resume, the disk still fails"));
   KIWI_RETURN_IF_ERROR(OpenEngine().WithContext("cannot resume"));
   // Retry the compaction that found the disk full. Opening has flushed the deletions, so it may need less room.

@@ -221,7 +221,7 @@ def test_a_write_with_an_unknown_outcome_gets_no_ordinary_error(start_cluster, m
                 client.read()
 
 
-def test_a_node_without_its_cluster_sends_clients_away(start_cluster):
+def test_a_node_without_its_cluster_disconnects_clients(start_cluster):
     node = start_cluster(FAULTS | {"raft.leader-wait-ms": 500}).followers()[0]
     plain, subscriber, cache = node.client(), node.client(), node.client()
     subscriber.command("SUBSCRIBE", "news")

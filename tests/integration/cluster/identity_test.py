@@ -165,10 +165,10 @@ def test_a_removed_node_comes_back_as_it_advises(cluster):
 
 def test_replace_refuses_to_lose_data(cluster):
     leader, (first, second) = cluster.leader(), cluster.followers()
-    stranger = Server({"raft.port": free_port(), "raft.bootstrap": "yes"}).start()
-    assert "another cluster" in leader.command("RAFT.NODE", "REPLACE", first.id, address(stranger))
+    outsider = Server({"raft.port": free_port(), "raft.bootstrap": "yes"}).start()
+    assert "another cluster" in leader.command("RAFT.NODE", "REPLACE", first.id, address(outsider))
     assert f"is node {second.id}" in leader.command("RAFT.NODE", "REPLACE", first.id, address(second))
-    assert "only voter" in stranger.command("RAFT.NODE", "REPLACE", 1)
+    assert "only voter" in outsider.command("RAFT.NODE", "REPLACE", 1)
     assert cluster.voters() == set(cluster.nodes)
 
 

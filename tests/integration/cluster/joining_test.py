@@ -201,7 +201,7 @@ def expect_end(client):
 
 
 @pytest.mark.slow
-def test_a_removed_node_sends_its_clients_away(start_cluster):
+def test_a_removed_node_disconnects_its_clients(start_cluster):
     """It tells all clients, including waiting ones, why it stops and where the cluster is, and disconnects them."""
     cluster = start_cluster(FAULTS | STEADY | {"raft.leader-wait-ms": 60000}, metrics=True)
     leader, removed = cluster.leader(), cluster.followers()[0]

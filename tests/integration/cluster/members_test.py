@@ -42,7 +42,7 @@ def check(cluster):
 
 def checkpoint_all(cluster):
     for node in cluster.servers:
-        reply = node.ask("RAFT.SNAPSHOT", timeout=60)
+        reply = node.ask("RAFT.CHECKPOINT", timeout=60)
         assert reply == "OK", f"node {node.id}: {reply}"
 
 

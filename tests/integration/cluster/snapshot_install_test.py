@@ -21,7 +21,7 @@ def leave_behind(cluster, keys):
     follower = cluster.followers()[0]
     fill(leader, keys, b"o" * VALUE_BYTES)
     wait_until("the follower has all keys", lambda: follower.ask("EXISTS", keys - 1) == 1)
-    wait_until("the follower has a checkpoint", lambda: follower.ask("RAFT.SNAPSHOT") == "OK")
+    wait_until("the follower has a checkpoint", lambda: follower.ask("RAFT.CHECKPOINT") == "OK")
     follower.stop()
     fill(cluster.leader(), 50, b"n" * VALUE_BYTES)
     cluster.compact_logs()
@@ -36,7 +36,7 @@ def isolate_behind_snapshot(cluster, follower, key, value):
     last = others[0].status()["last_index"]
     for node in others:
         wait_until("the log is compacted",
-                   lambda: node.ask("RAFT.SNAPSHOT") == "OK" and node.status()["first_index"] > last)
+                   lambda: node.ask("RAFT.CHECKPOINT") == "OK" and node.status()["first_index"] > last)
 
 
 def start_alone(cluster, follower, prepare):

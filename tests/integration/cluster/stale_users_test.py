@@ -111,7 +111,7 @@ def test_a_lagging_follower_checks_certificates_against_current_users(start_clus
     cluster = start_cluster(STEADY | {"fault.enabled": "yes", "raft.leader-wait-ms": 3000,
                                       "tls-auth-clients-user": "CN"}, tls=True)
     leader, follower = cluster.leader(), cluster.followers()[0]
-    contexts = [certificates.authority().issue(name, hosts=()).context() for name in ("deleted", "disabled", "new")]
+    contexts = [certificates.shared_ca().issue(name, hosts=()).context() for name in ("deleted", "disabled", "new")]
     for name in "deleted", "disabled":
         ok(leader.command("ACL", "SETUSER", name, "on", "+@all"))
     wait_equal(cluster.servers)
@@ -131,12 +131,12 @@ def test_a_lagging_follower_takes_no_revoked_login(cluster):
     ok(admin.command("ACL", "SETUSER", "app", "<old", ">new"))
     ok(admin.command("CONFIG", "SET", "requirepass", "pw"))
 
-    strangers = [send(follower.client(), command) for command in
+    unauthenticated = [send(follower.client(), command) for command in
                  [("SET", "a", 1), ("GET", "a"), ("SUBSCRIBE", "news"), ("MONITOR",), ("CONFIG", "GET", "dir")]]
     old = [send(follower.client(), command) for command in [("AUTH", "app", "old"), ("HELLO", 2, "AUTH", "app", "old")]]
     new = send(follower.client(), ("AUTH", "app", "new"))
     send(reset, ("RESET",), ("SET", "a", 1))
-    assert [error_of(client.read())[:6] for client in strangers] == ["NOAUTH"] * len(strangers)
+    assert [error_of(client.read())[:6] for client in unauthenticated] == ["NOAUTH"] * len(unauthenticated)
     assert [error_of(client.read())[:9] for client in old] == ["WRONGPASS"] * len(old)
     assert new.read() == "OK"
     assert error_of(last_reply(reset, 2)).startswith("NOAUTH")
@@ -156,7 +156,7 @@ def test_a_revoked_user_neither_publishes_nor_administers_on_a_lagging_follower(
     assert [error_of(client.read())[:6] for client in clients] == ["NOPERM"] * len(attempts)
 
 
-def test_a_stranger_cannot_stop_a_lagging_follower(cluster):
+def test_an_unauthenticated_client_cannot_stop_a_lagging_follower(cluster):
     leader, follower = cluster.leader(), cluster.followers()[0]
     lag(follower, leader)
     ok(leader.command("CONFIG", "SET", "requirepass", "pw"))
@@ -189,7 +189,7 @@ def test_a_snapshot_ends_the_logins_of_a_user_that_was_deleted_and_created_again
     ok(leader.command("SET", "secret", "hidden"))
     last = leader.status()["last_index"]
     wait_until("the leader has compacted its log",
-               lambda: leader.ask("RAFT.SNAPSHOT") == "OK" and leader.status()["first_index"] > last)
+               lambda: leader.ask("RAFT.CHECKPOINT") == "OK" and leader.status()["first_index"] > last)
     ok(operator.command("FAULT.CLEAR"))
     wait_until("the follower has the snapshot", lambda: operator.command("GET", "secret") == b"hidden")
     assert refused(last_reply(send(thief, ("GET", "secret"))))
@@ -246,10 +246,10 @@ def test_a_restarted_member_drops_a_login_that_was_revoked_while_it_was_down(sta
     leader.kill()
     third.kill()
 
-    stranger = member.start().client()
+    unauthenticated = member.start().client()
     third.start(wait=False)
 
     def reply():
-        error = error_of(stranger.command("GET", "serving"))
+        error = error_of(unauthenticated.command("GET", "serving"))
         return not error.startswith("LOADING") and error
     assert wait_until("the member has caught up", reply).startswith("NOAUTH")

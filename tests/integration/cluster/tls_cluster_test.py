@@ -142,13 +142,13 @@ def answers_on_raft_port(node, context):
 
 
 def test_only_certificates_of_nodes_pass_the_raft_port(start_node, tmp_path):
-    issue = certificates.authority().issue
-    foreign = certificates.Authority(tmp_path, "other").issue("foreign")
+    issue = certificates.shared_ca().issue
+    foreign = certificates.CA(tmp_path, "other").issue("foreign")
     peers = {"node": certificates.node().context(), "client": certificates.client_context(), "plain": None,
              "web": issue("web", ["web.example.com"]).context(), "expired": issue("old", days=-1).context(),
              "subject": issue("kiwi.example.com", hosts=()).context(),
-             "foreign": certificates.Certificate(foreign.cert, foreign.key, certificates.authority().file).context(),
-             "anonymous": ssl.create_default_context(cafile=certificates.authority().file)}
+             "foreign": certificates.Certificate(foreign.cert, foreign.key, certificates.shared_ca().file).context(),
+             "anonymous": ssl.create_default_context(cafile=certificates.shared_ca().file)}
     node = start_node({"raft.port": free_port(), "raft.bootstrap": "yes", "tls-auth-clients": "no"}, tls=True)
     for names, accepted in (("127.0.0.1", {"node"}), (".example.com", {"web"})):
         ok(node.command("CONFIG", "SET", "tls.node-names", names))
@@ -162,7 +162,7 @@ SECRET = "the-secret-of-the-nodes"
 def machine(number, args=None):
     """Returns a server, not started yet, with a raft host and a certificate of its own."""
     host = f"127.0.0.{number + 1}"
-    certificate = certificates.authority().issue(host, [host, *certificates.LOOPBACK])
+    certificate = certificates.shared_ca().issue(host, [host, *certificates.LOOPBACK])
     own = {"raft.node-id": number, "raft.bind": host, "raft.port": free_port(), "raft.secret": SECRET}
     return Server(own | certificate.server_args() | (args or {}), tls=True)
 
@@ -217,7 +217,7 @@ def test_a_restore_elsewhere_notices_the_running_original(tmp_path, args, reason
     succeeded(ctl("backup", tmp_path / "backup", node=initial_member(args)))
     uninitialized = machine(2).start(wait=False)
     wait_state(uninitialized, "blank")
-    certificate = certificates.authority().issue("operator", [uninitialized.args["raft.bind"]])
+    certificate = certificates.shared_ca().issue("operator", [uninitialized.args["raft.bind"]])
     words = ["recover", "--yes", "--from", tmp_path / "backup", address(uninitialized)]
     assert reason in refusal(ctl(*certificate.cli_args(), *words, env={"KIWI_RAFT_SECRET": SECRET}))
 
@@ -225,8 +225,8 @@ def test_a_restore_elsewhere_notices_the_running_original(tmp_path, args, reason
 @pytest.mark.parametrize("fault, reason", [("name", "IP address mismatch"), ("expired", "certificate has expired"),
                                            ("foreign", "unable to get local issuer")])
 def test_a_node_tells_nothing_to_an_impostor(tmp_path, fault, reason):
-    authority = certificates.Authority(tmp_path, "other") if fault == "foreign" else certificates.authority()
-    shown = authority.issue("impostor", ["127.0.0.9" if fault == "name" else "127.0.0.1"],
+    ca = certificates.CA(tmp_path, "other") if fault == "foreign" else certificates.shared_ca()
+    shown = ca.issue("impostor", ["127.0.0.9" if fault == "name" else "127.0.0.1"],
                             days=-1 if fault == "expired" else 1)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(shown.cert, shown.key)
@@ -241,7 +241,7 @@ def test_a_node_tells_nothing_to_an_impostor(tmp_path, fault, reason):
 
 
 def test_a_node_refuses_an_own_certificate_that_other_nodes_would_refuse():
-    misnamed = certificates.authority().issue("misnamed", ["elsewhere.example.com"])
+    misnamed = certificates.shared_ca().issue("misnamed", ["elsewhere.example.com"])
     output = Server(misnamed.server_args() | {"raft.port": free_port()}, tls=True).refused_start()
     assert "lack this node's host 127.0.0.1" in output
 

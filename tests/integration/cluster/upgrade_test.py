@@ -82,7 +82,7 @@ def test_the_guide_rolls_forward_and_back_under_load(tmp_path, seed):
             if section == "Roll forward":
                 for server in servers:
                     assert_not_yet(server)
-                assert servers[0].command("RAFT.SNAPSHOT") == "OK", "the older build must load this checkpoint"
+                assert servers[0].command("RAFT.CHECKPOINT") == "OK", "the older build must load this checkpoint"
         wait_until("the new command works", lambda: servers[2].command("NEXTSET", "k", "v") == "OK")
     wait_equal(servers)
 

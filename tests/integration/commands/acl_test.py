@@ -541,9 +541,9 @@ def test_revoking_a_channel_closes_its_subscribers(cluster):
     assert all(client.command("PING") == [b"pong", b""] for client in kept)
 
 
-def test_a_stranger_that_reads_no_replies_gets_a_small_output_buffer(client, node):
+def test_an_unauthenticated_client_that_reads_no_replies_gets_a_small_output_buffer(client, node):
     assert client.command("CONFIG", "SET", "requirepass", PASSWORD) == "OK"
-    with node.client() as stranger, pytest.raises(ConnectionError):
+    with node.client() as unauthenticated, pytest.raises(ConnectionError):
         for _ in range(100_000):
-            stranger.send(b"GET a\r\n" * 1000)
+            unauthenticated.send(b"GET a\r\n" * 1000)
     assert "exceeds client-output-buffer-limit" in node.log_tail()

@@ -35,7 +35,7 @@ def test_refusals_are_numbered_and_counted(node):
     assert (stats["acl_access_denied_key"], stats["acl_access_denied_cmd"]) == ("2", "1")
 
 
-def test_a_stranger_does_not_learn_which_commands_exist(node):
+def test_an_unauthenticated_client_does_not_learn_which_commands_exist(node):
     ok(node.command("ACL", "SETUSER", "default", ">secret"))
     client = node.client()
     assert [error_of(client.command(name)).split()[0] for name in ("NOSUCH", "GET", "AUTH")] == \

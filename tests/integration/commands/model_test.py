@@ -19,7 +19,7 @@ def check_nodes_agree(seed):
     The result of SPOP depends on the internal order of the members, so that order must be equal too.
     """
     generator = Generator(seed)
-    with Cluster(STEADY | {"raft.snapshot-entries": 100, "raft.snapshot-bytes": "64kb"}) as cluster:
+    with Cluster(STEADY | {"raft.checkpoint-entries": 100, "raft.checkpoint-bytes": "64kb"}) as cluster:
         def write(count):
             with cluster.leader().client() as client:
                 for _ in range(count // 50):
@@ -28,21 +28,21 @@ def check_nodes_agree(seed):
                                      for c in commands])
         write(5000)
         wait_equal(cluster.servers)
-        away = cluster.followers()[0]
-        away.kill()
+        stopped = cluster.followers()[0]
+        stopped.kill()
         write(5000)
         dice = random.Random(seed)
         cluster.leader().command("ZADD", "mixed",
                                  *(w for _ in range(3000) for w in (dice.randrange(50), dice.randbytes(3).hex())))
         cluster.compact_logs()
-        away.start()
+        stopped.start()
         wait_equal(cluster.servers)
         # Members that are not in order: what is found must not depend on how a node's tree has grown.
         cluster.leader().command("ZREMRANGEBYLEX", "mixed", "[7", "+")
         wait_equal(cluster.servers)
         write(5000)
         wait_equal(cluster.servers)
-        assert "snapshot installed" in away.log.read_text()
+        assert "snapshot installed" in stopped.log.read_text()
 
 
 @pytest.mark.parametrize("resp", [2, 3])

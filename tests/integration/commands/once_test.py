@@ -59,7 +59,7 @@ def test_a_retry_gets_the_first_reply_after_a_replay_and_a_checkpoint(node, prot
         node.kill()
         node.start()
         assert node.command("DEBUG", "DIGEST") == digest
-        ok(node.command("RAFT.SNAPSHOT"))
+        ok(node.command("RAFT.CHECKPOINT"))
     assert write_all(node, protocol) == replies
     assert node.command("GET", "n") == b"5"
 

@@ -297,21 +297,21 @@ def test_an_older_backup_does_not_pass_for_a_lost_one_that_was_ahead_of_the_entr
 def test_one_run_takes_a_backup_although_a_follower_gave_the_entries(start_cluster, archive):
     leader = start_cluster(STEADY | NO_CHECKS).wait_serving()
     ok(leader.command("SET", "key", 1))
-    wait_until("the leader has compacted its log", lambda: leader.command("RAFT.SNAPSHOT") == "OK"
+    wait_until("the leader has compacted its log", lambda: leader.command("RAFT.CHECKPOINT") == "OK"
                and leader.status()["first_index"] > leader.status()["last_index"])
     assert "stored a backup" in catch_up(leader, archive)
 
 
 def test_a_dead_archiver_holds_the_log_only_within_a_bound(start_node, archive):
     node = start_node(NO_CHECKS | {"metrics.port": free_port(), "raft.log-max-bytes": "4mb",
-                                   "raft.snapshot-bytes": "1mb", "raft.max-entry-bytes": "1mb"})
+                                   "raft.checkpoint-bytes": "1mb", "raft.max-entry-bytes": "1mb"})
     assert metric(node, LAG) == metric(node, LAST_BACKUP) == 0
     catch_up(node, archive)
     backup_time = metric(node, LAST_BACKUP)
     ok(node.command("SET", "held", 1))
-    ok(node.command("RAFT.SNAPSHOT"))
+    ok(node.command("RAFT.CHECKPOINT"))
     node.stop()
-    ok(node.start().command("RAFT.SNAPSHOT"))
+    ok(node.start().command("RAFT.CHECKPOINT"))
     assert metric(node, LAG) > 0 and metric(node, LAST_BACKUP) == backup_time > 0
     assert "gap" not in catch_up(node, archive)
     wait_until("the lag is gone", lambda: metric(node, LAG) == 0)

@@ -128,7 +128,7 @@ def test_a_node_with_writes_that_a_recovery_lost_is_fenced(cluster, compacted):
         assert keeper.ask("SET", f"lost{i}", i) == "OK"
     wait_until("the third knows that all is committed", lambda: keeper.status()["applied_index"] > 100, 20, 0.05)
     if compacted:
-        assert keeper.ask("RAFT.SNAPSHOT") == "OK"
+        assert keeper.ask("RAFT.CHECKPOINT") == "OK"
     keeper.kill()
     for node in others:
         node.kill()

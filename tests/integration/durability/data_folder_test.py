@@ -34,11 +34,11 @@ def behind(server):
 
 def test_a_node_without_its_log_folder_needs_recovery(tmp_path):
     """It serves nothing until the folder is back, or the operator recovers it."""
-    log, away = tmp_path / "log", tmp_path / "away"
+    log, moved = tmp_path / "log", tmp_path / "moved"
     server = Server({"raft.log-dir": log})
     fill(server.start())
     server.stop()
-    log.rename(away)
+    log.rename(moved)
     log.mkdir()
     said = behind(server)
     assert str(log) in said and str(server.folder) in said, said
@@ -48,7 +48,7 @@ def test_a_node_without_its_log_folder_needs_recovery(tmp_path):
     assert f"was last in {log}" in behind(server)
     server.stop()
 
-    server.args["raft.log-dir"] = away  # The folder may move.
+    server.args["raft.log-dir"] = moved  # The folder may move.
     assert keys(server.start()) == KEYS + 1
     server.kill()
 
@@ -104,8 +104,8 @@ def test_writes_fail_while_a_folder_is_missing(tmp_path):
     server = Server({"raft.log-dir": log, "metrics.port": port, **REPORT_UNKNOWN})
     fill(server.start())
     for lost in (server.folder, log):
-        away = tmp_path / "away"
-        lost.rename(away)
+        moved = tmp_path / "moved"
+        lost.rename(moved)
         with server.client() as client:
             def refused(*command):
                 reply = client.command(*command)
@@ -119,7 +119,7 @@ def test_writes_fail_while_a_folder_is_missing(tmp_path):
             lost.mkdir()  # A new folder does not count as the old one.
             assert refused("SAVE") and refused("SET", "late", "1")
             lost.rmdir()
-            away.rename(lost)
+            moved.rename(lost)
             wait_until("writes are taken again", lambda: client.command("SET", "late", "1") == "OK")
             wait_until("SAVE works again", lambda: client.command("SAVE") == "OK")
             assert get(port, "/health")[0] == 200

@@ -226,7 +226,7 @@ def test_rotate_key_does_not_let_one_node_speak_for_several(tmp_path, start_node
     assert "takes one --node" in ctl("--node", "127.0.0.1:1", "rotate-key", node=node).stderr
 
 
-def test_a_rotation_without_room_leaves_the_node_writable(tmp_path):
+def test_a_rotation_on_a_full_disk_leaves_the_node_writable(tmp_path):
     disk = SmallDisk(128)
     with SmallDiskServer(disk, keyed(tmp_path, OLD)) as node:
         fill(node)  # Its checkpoint waits until the log has its spare file.

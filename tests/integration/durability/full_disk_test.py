@@ -21,7 +21,7 @@ REFUSED = r"^(MISCONF|UNKNOWN|EXECABORT|LOADING|NOTLEADER)"
 DISK_MB = 64
 BACKENDS = ["segments", "rocksdb", "leveldb"]
 OPTIONS = {"raft.log-write-buffer-bytes": "4mb",
-           "raft.snapshot-bytes": "8mb", "raft.log-max-bytes": "16mb", **REPORT_UNKNOWN}
+           "raft.checkpoint-bytes": "8mb", "raft.log-max-bytes": "16mb", **REPORT_UNKNOWN}
 
 
 def lone_node(options):
@@ -91,7 +91,7 @@ def test_checkpoints_resume_when_space_returns(tmp_path):
 
     Once there is space, the node recovers without an operator.
     """
-    options = {"raft.log-dir": tmp_path / "log", "raft.snapshot-bytes": "1mb", "raft.log-max-bytes": "8mb",
+    options = {"raft.log-dir": tmp_path / "log", "raft.checkpoint-bytes": "1mb", "raft.log-max-bytes": "8mb",
                "raft.log-write-buffer-bytes": "1mb"}
     server = lone_node(options)
     with server.client() as client:
@@ -118,7 +118,7 @@ def test_checkpoints_resume_when_space_returns(tmp_path):
 
 def test_a_full_standalone_node_refuses_writes_and_recovers():
     """State and log share one disk. Writes are refused while it is full, and no accepted write is lost."""
-    server = lone_node({**OPTIONS, "raft.snapshot-bytes": "1mb"})
+    server = lone_node({**OPTIONS, "raft.checkpoint-bytes": "1mb"})
 
     def write_state():
         with server.client() as client:
@@ -190,7 +190,7 @@ def test_a_first_password_holds_although_the_full_disk_cannot_store_it():
 
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_a_node_frees_the_log_that_fills_its_disk(backend):
-    node = lone_node({"storage.backend": backend, "raft.snapshot-bytes": "100mb"})
+    node = lone_node({"storage.backend": backend, "raft.checkpoint-bytes": "100mb"})
     for _ in range(2):
         write_until_refused(node, lambda number: "same")
         wait_until("writes are taken again", lambda: node.ask("SET", "small", 1) == "OK")
@@ -220,7 +220,7 @@ def test_deleting_keys_frees_a_disk_that_they_fill(backend, restart):
     wait_until("writes are taken again", lambda: node.ask("SET", "small", 1) == "OK")
 
 
-def test_leveldb_removes_the_tables_of_a_failed_compaction_before_it_needs_room():
+def test_leveldb_removes_the_tables_of_a_failed_compaction_before_it_needs_space():
     node = lone_node({"storage.backend": "leveldb"})
     assert node.command("SET", "kept", 1) == "OK"
     node.kill()

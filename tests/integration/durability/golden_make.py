@@ -26,7 +26,7 @@ def send(client, commands):
 
 
 def make(args, target, engine, ending):
-    server = Server({"raft.log-engine": engine, "raft.fsync": "always", "raft.snapshot-bytes": "1mb"},
+    server = Server({"raft.log-engine": engine, "raft.fsync": "always", "raft.checkpoint-bytes": "1mb"},
                     binary=args.server)
     with server:
         with server.client() as client:

@@ -122,12 +122,12 @@ def test_a_recovery_keeps_the_data_of_the_engine_memory(start_cluster, size):
         assert [file.name for file in node.folder.iterdir()] == ["kiwi.lock"]
 
 
-def test_a_donor_without_room_stays_up_and_continues_with_it(tmp_path, start_node, chance):
+def test_a_donor_with_a_full_disk_stays_up_and_continues_once_there_is_space(tmp_path, start_node, chance):
     source = start_node()
     fill(source)
     ok(source.command("SET", "large", chance.randbytes(4 << 20)))
     succeeded(ctl("backup", tmp_path / "backup", node=source))
-    node = ConfiguredServer("", {"raft.snapshot-bytes": "4mb"}).start()  # Segments then have 1 MB.
+    node = ConfiguredServer("", {"raft.checkpoint-bytes": "4mb"}).start()  # Segments then have 1 MB.
     leave_token_pending(node, "--from", tmp_path / "backup")
     node.start(wait=False, command=["prlimit", f"--fsize={2 << 20}", *node.command_line()])
     assert "File too large" in await_state(node, "behind")

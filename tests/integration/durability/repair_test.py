@@ -16,7 +16,7 @@ from testing.server import FAULTS
 from testing.shards import await_state
 from testing.wait import wait_until
 
-OPTIONS = {"raft.snapshot-bytes": "4mb", "raft.log-cache-bytes": "64kb"}  # Segments then have 1 MB.
+OPTIONS = {"raft.checkpoint-bytes": "4mb", "raft.log-cache-bytes": "64kb"}  # Segments then have 1 MB.
 SCRUB = {"storage.scrub-interval-ms": 100, "storage.scrub-bytes-per-second": "1gb"}
 # The kinds of files, each with the options that make it exist.
 KINDS = {"newest segment": {}, "older segment": {}, "checkpoint": {}, "data-label": {}, "identity": {},
@@ -53,7 +53,7 @@ class Data:
         """Leaves data in the victim's checkpoint, and newer data in its log."""
         self.write(writer, "saved", 5)
         self.check(victim)
-        assert victim.command("RAFT.SNAPSHOT") == "OK"
+        assert victim.command("RAFT.CHECKPOINT") == "OK"
         self.write(writer, "logged", 110 if kind == "older segment" else 5)
         self.check(victim)
         while kind == "newest segment" and used_bytes(segments(victim.folder)[-1]) < 4 * BLOCK:
@@ -284,7 +284,7 @@ def test_the_last_node_continues_from_its_quarantine(start_cluster, tmp_path):
     cluster = start_cluster(OPTIONS)
     node = cluster.wait_serving()
     node.command("SET", "saved", 1)
-    assert node.command("RAFT.SNAPSHOT") == "OK"
+    assert node.command("RAFT.CHECKPOINT") == "OK"
     damage_last_node(cluster, node)
     node.kill()
     check, salvage = ctl("check", node.folder), ctl("salvage", node.folder, tmp_path / "backup")

@@ -80,9 +80,9 @@ def test_a_cluster_that_has_lost_all_disks_keeps_its_id(start_cluster, file):
     assert f"cluster={cluster_id} shard=1 generation=1" in succeeded(ctl("check", file))
 
     # Blank nodes elsewhere must not take the place of a cluster that still runs.
-    stranger = cluster.new_node().start(wait=False)
-    wait_until("it answers", stranger.status)
-    assert "still has a node" in refusal(try_recover([stranger], "--yes", "--from", file))
+    outsider = cluster.new_node().start(wait=False)
+    wait_until("it answers", outsider.status)
+    assert "still has a node" in refusal(try_recover([outsider], "--yes", "--from", file))
 
     wipe_all(cluster.servers)
     assert "with old passwords" in recover(cluster.servers[:1], "--from", file)

@@ -109,10 +109,10 @@ class Rounds:
     def leave_behind(self, leader, receiver):
         """Leaves the receiver with a checkpoint, and compacts the other nodes' logs beyond it."""
         equal_everywhere(self.cluster)
-        wait_until("a checkpoint", lambda: receiver.ask("RAFT.SNAPSHOT") == "OK")
+        wait_until("a checkpoint", lambda: receiver.ask("RAFT.CHECKPOINT") == "OK")
         old = equal_everywhere(self.cluster)
         # Without its peers, the receiver may not know that later entries are committed.
-        checkpointed = receiver.status()["snapshot_index"]
+        checkpointed = receiver.status()["checkpoint_index"]
         receiver.kill()
         with leader.client() as client:
             for i in range(0, KEYS, 50):

@@ -72,7 +72,7 @@ def test_a_cache_evicts_before_its_writes_have_to(start_node):
     assert figure(client, "used_memory_dataset") > limit * 0.98
 
 
-def test_no_live_key_is_evicted_if_expired_ones_make_room(start_node):
+def test_no_live_key_is_evicted_if_expired_ones_free_enough_memory(start_node):
     client = start_node({"maxmemory-policy": "allkeys-random"}).client()
     ok(client.command("DEBUG", "PAUSE-CRON", 1))
     ok(client.command("DEBUG", "POPULATE", 4000, "key", 1000))

@@ -101,7 +101,7 @@ def test_a_joiner_gets_a_large_value(start_cluster):
         for part in range(10):
             written = client.command("SETRANGE", "large", part * 30_000_000, random.Random(part).randbytes(1 << 20))
             assert written == size, written
-        wait_until("a checkpoint", lambda: client.command("RAFT.SNAPSHOT") == "OK")
+        wait_until("a checkpoint", lambda: client.command("RAFT.CHECKPOINT") == "OK")
     for node in cluster.servers:
         wait_until("all have it", lambda n=node: n.ask("STRLEN", "large") == size, 60, 0.1)
     term = leader.status()["term"]

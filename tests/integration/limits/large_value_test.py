@@ -135,7 +135,7 @@ def test_a_large_value_replicates_without_an_election(start_cluster):
 def test_a_follower_catches_up_on_a_large_value(start_cluster):
     """The follower was down, so the leader reads the value back from its log, and stays the leader."""
     # Otherwise the follower would get a snapshot instead of the log.
-    options = {**OPTIONS, "raft.snapshot-bytes": "4gb", "raft.log-max-bytes": "8gb"}
+    options = {**OPTIONS, "raft.checkpoint-bytes": "4gb", "raft.log-max-bytes": "8gb"}
     cluster = start_cluster(options)
     leader, down = cluster.leader(), cluster.followers()[1]
     down.stop()
@@ -186,7 +186,7 @@ def check_outcome(cluster, reply, old, chunk):
 def test_a_large_value_stays_atomic_through_kills(start_cluster):
     """Kills a receiving node, the leader, and the forwarding node, each in the middle of an upload."""
     # Checkpoints and snapshots are small enough to be written meanwhile.
-    options = {**OPTIONS, "raft.snapshot-bytes": "8mb", "raft.log-max-bytes": "64mb"}
+    options = {**OPTIONS, "raft.checkpoint-bytes": "8mb", "raft.log-max-bytes": "64mb"}
     cluster = start_cluster(options)
     replies = {}
     for victim in ("receiver", "leader", "sender"):

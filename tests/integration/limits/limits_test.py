@@ -92,7 +92,7 @@ def test_a_transaction_waits_for_nothing(node):
             replies = client.pipeline([("MULTI",), first, waits, ("EXEC",)])[-1]
             assert str(replies[1]).startswith(answer), (waits, replies)
             assert client.command("INCR", "y") > 0
-    for refused in (("SAVE",), ("RAFT.SNAPSHOT",), ("SHUTDOWN",)):
+    for refused in (("SAVE",), ("RAFT.CHECKPOINT",), ("SHUTDOWN",)):
         replies = client.pipeline([("MULTI",), refused, ("EXEC",)])
         assert replies[1] == f"ERR Command '{refused[0].lower()}' not allowed inside a transaction", replies
         assert replies[2].startswith("EXECABORT"), replies

@@ -15,8 +15,8 @@ def test_writes_continue_after_the_limit_is_set_below_the_size_of_the_log(start_
     for _ in range(30):
         ok(leader.command("SET", "key", VALUE))
     # The leader keeps the entries of this checkpoint for the slow follower.
-    ok(leader.command("RAFT.SNAPSHOT"))
-    limits = ("raft.snapshot-bytes", "64kb", "raft.snapshot-percent", 0, "raft.log-max-bytes", "1mb")
+    ok(leader.command("RAFT.CHECKPOINT"))
+    limits = ("raft.checkpoint-bytes", "64kb", "raft.checkpoint-percent", 0, "raft.log-max-bytes", "1mb")
     ok(leader.command("CONFIG", "SET", *limits))
     try:
         ok(leader.command("SET", "key", 1))
@@ -25,7 +25,7 @@ def test_writes_continue_after_the_limit_is_set_below_the_size_of_the_log(start_
 
 
 def test_a_wait_for_a_checkpoint_is_reported(start_node):
-    node = start_node({**FAULTS, "raft.fsync": "no", "raft.snapshot-bytes": "64kb", "raft.log-max-bytes": "1mb"})
+    node = start_node({**FAULTS, "raft.fsync": "no", "raft.checkpoint-bytes": "64kb", "raft.log-max-bytes": "1mb"})
     ok(node.command("FAULT.INJECT", "slow-disk", 1500))
     with node.client() as client:
         wait_until("the log names the cause",

@@ -474,9 +474,9 @@ def test_errors_and_refused_peers_are_counted():
     client.command("HSET", "text", "f", "v")
     client.command("RAFT.NODE", "REMOVE", "9")
     before = value(scrape(port), "kiwi_raft_refused_total", node="1", error="corrupt")
-    with socket.create_connection(("127.0.0.1", int(server.args["raft.port"])), timeout=10) as stranger:
-        stranger.sendall(b"GET / HTTP/1.0\r\n\r\n")
-        assert stranger.recv(1) == b""
+    with socket.create_connection(("127.0.0.1", int(server.args["raft.port"])), timeout=10) as unauthenticated:
+        unauthenticated.sendall(b"GET / HTTP/1.0\r\n\r\n")
+        assert unauthenticated.recv(1) == b""
     families = scrape(port)
     assert before == 0 and value(families, "kiwi_raft_refused_total", node="1", error="corrupt") == 1
     assert value(families, "kiwi_errors_total", code="WRONGTYPE") == 1

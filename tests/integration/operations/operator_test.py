@@ -38,7 +38,7 @@ def test_kiwi_ctl_backs_up_and_restores(cluster, tmp_path):
     assert "path" in shown and "copy" in shown, shown
     again = ctl("backup", tmp_path / "copy", node=follower)
     assert again.returncode == 1 and "exists" in again.stderr, again
-    assert succeeded(ctl("snapshot", node=follower)).strip() == "OK"
+    assert succeeded(ctl("checkpoint", node=follower)).strip() == "OK"
     restored = Server()
     restored.start(command=ctl_command("restore", tmp_path / "copy", tmp_path / "data", "--port", restored.port,
                                        "--bind", "127.0.0.1"))
@@ -207,7 +207,7 @@ def test_a_node_that_cannot_write_answers_reads(cluster):
 
 
 @pytest.mark.slow
-def test_strangers_at_the_raft_port_do_no_harm(cluster):
+def test_unauthenticated_connections_to_the_raft_port_do_no_harm(cluster):
     """A thousand connections that are silent or send garbage keep out neither clients nor members."""
     leader = cluster.leader()
     before = {n.id: n.rss_bytes() for n in cluster.servers}
@@ -215,10 +215,10 @@ def test_strangers_at_the_raft_port_do_no_harm(cluster):
     try:
         for i in range(500):
             for node in cluster.servers:
-                stranger = socket.create_connection(("127.0.0.1", node.raft_port), timeout=5)
-                crowd.append(stranger)
+                unauthenticated = socket.create_connection(("127.0.0.1", node.raft_port), timeout=5)
+                crowd.append(unauthenticated)
                 with contextlib.suppress(OSError):
-                    stranger.sendall((b"", os.urandom(600), b"\xff" * 20)[i % 3])
+                    unauthenticated.sendall((b"", os.urandom(600), b"\xff" * 20)[i % 3])
             if i % 50 == 0:
                 assert leader.ask("SET", "x", i) == "OK"
         follower = cluster.followers()[0]
@@ -226,8 +226,8 @@ def test_strangers_at_the_raft_port_do_no_harm(cluster):
         follower.start(wait=False)
         assert cluster.wait_serving() is leader
     finally:
-        for stranger in crowd:
-            stranger.close()
+        for unauthenticated in crowd:
+            unauthenticated.close()
     for node in cluster.servers:
         if node is not follower:
             grown = node.rss_bytes() - before[node.id]
@@ -329,14 +329,14 @@ def test_an_added_node_joins_only_if_it_is_uninitialized(cluster):
 def test_a_single_node_grows():
     """The node began without a raft port. After a restart with one, it admits other nodes and keeps its data."""
     ports = [free_port() for _ in range(3)]
-    first = Server({"raft.snapshot-entries": 10})
+    first = Server({"raft.checkpoint-entries": 10})
     later = [Server({"raft.port": port}) for port in ports[1:]]
     first.start()
     with first.client() as client:
         assert client.command("SET", "a", "b") == "OK"
         # Its checkpoint has an address without a port, and its log is compacted up to there.
         wait_until("the log is compacted", lambda: client.command("SET", "c", "d") == "OK" and
-                   client.command("RAFT.SNAPSHOT") == "OK" and first.status()["first_index"] > 1)
+                   client.command("RAFT.CHECKPOINT") == "OK" and first.status()["first_index"] > 1)
     first.stop()
     first.args["raft.port"] = ports[0]
     first.start()

@@ -55,7 +55,7 @@ def bans(node):
     return [ban for ban in str(node.status().get("bans", "")).split(",") if ban]
 
 
-def wait_voided(servers, count):
+def wait_skipped(servers, count):
     """Waits until all servers have so many bans and accept writes."""
     wait_until(f"{count} records are void", lambda: all(
         node.check_alive() and len(bans(node)) == count and node.ask("SET", "serving", 1) == "OK" for node in servers))
@@ -104,7 +104,7 @@ def test_service_returns_without_an_operator(start_cluster, target, effect):
             node = cluster.followers()[0] if target == "follower" else cluster.leader()
             start = time.monotonic()
             poison(node, commands(effect))
-            wait_voided(cluster.servers, count)
+            wait_skipped(cluster.servers, count)
             print(f"{target} {effect} {context}: service was away for {time.monotonic() - start:.1f} s")
             for node in cluster.servers:
                 wait_until("the call is refused", lambda: "RAFT.UNBAN" in str(call(node, commands(effect))))
@@ -117,27 +117,27 @@ def test_service_returns_without_an_operator(start_cluster, target, effect):
 def test_only_the_record_is_left_out_of_its_entry(start_node, tmp_path, effect):
     node = start_node(POISON | {"metrics.port": free_port(), "log.audit-file": tmp_path / "audit"})
     poison(node, [("INCR", "before"), ("SET", f"poison:{effect}", 1), ("INCR", "after")])
-    wait_voided([node], 1)
+    wait_skipped([node], 1)
     assert node.command("MGET", "before", f"poison:{effect}", "after") == [b"1", None, b"1"]
     position, name = bans(node)[0].split("=")
     assert name == "set" and position.endswith(":1")
     assert len(re.findall(rf"while applying the log signal=\d+ position={position} ", node.log.read_text())) == 2
-    assert value(scrape(node.metrics_port), "kiwi_raft_voided_records", node="1") == 1
+    assert value(scrape(node.metrics_port), "kiwi_raft_skipped_poison_records", node="1") == 1
     node.stop()
     assert node.shares_keys() or f"poison:{effect}".encode() in (node.folder / "voided-record").read_bytes()
     lines = map(json.loads, (tmp_path / "audit").read_text().splitlines())
-    (line,) = [line for line in lines if line["event"] == "void"]
+    (line,) = [line for line in lines if line["event"] == "skip_poison"]
     assert (line["position"], line["command"]) == (position, "set")
 
 
-def test_a_second_void_bans_a_script_until_an_operator_lifts_the_ban(start_node):
+def test_a_second_skip_bans_a_script_until_an_operator_lifts_the_ban(start_node):
     node = start_node(POISON)
     script = "return redis.call('SET', ARGV[1], 1)"
     with node.client() as client:
         client.send(encode("EVAL", script, 0, "poison:segfault") + encode("EVAL", script, 0, "poison:bad-alloc"))
         wait_until("the first is void", lambda: bans(node))
     poison(node, [("EVAL", script, 0, "poison:bad-alloc")])  # It may not have reached the log.
-    wait_voided([node], 2)
+    wait_skipped([node], 2)
     sha = node.command("SCRIPT", "LOAD", script)
     position = bans(node)[1].removesuffix(f"={sha.decode()}")
     assert position in error_of(node.command("EVALSHA", sha, 0, "harmless"))
@@ -187,18 +187,18 @@ def test_the_cluster_waits_for_a_member_that_is_down(start_cluster, remedy):
         wait_until("the record has run", lambda: node.ask("GET", "poison:segfault") == b"alone")
         return
     if remedy == "consent":
-        assert "not stuck at" in ctl("recover", "--yes", "--void", "1:0", node=node).stderr
+        assert "not stuck at" in ctl("recover", "--yes", "--skip-poison", "1:0", node=node).stderr
         for ignored in ["--shard", 2], ["--plan", "0"]:
-            assert ctl("recover", "--yes", "--void", position, *ignored, node=node).returncode == 1
-        succeeded(ctl("recover", "--yes", "--void", position, node=node))
-        wait_voided(cluster.alive(), 1)
+            assert ctl("recover", "--yes", "--skip-poison", position, *ignored, node=node).returncode == 1
+        succeeded(ctl("recover", "--yes", "--skip-poison", position, node=node))
+        wait_skipped(cluster.alive(), 1)
     absent.start(wait=False)
-    wait_voided(cluster.servers, 1)
+    wait_skipped(cluster.servers, 1)
     wait_equal(cluster.servers)
     assert absent.command("MGET", "kept", "poison:segfault") == [b"1", None]
 
 
-def test_a_node_that_fails_alone_is_repaired_and_nothing_is_voided(start_cluster):
+def test_a_node_that_fails_alone_is_repaired_and_nothing_is_skipped(start_cluster):
     cluster = start_cluster(POISON | {"fault.poison": "no"})
     weak = cluster.followers()[0]
     weak.stop()
@@ -211,7 +211,7 @@ def test_a_node_that_fails_alone_is_repaired_and_nothing_is_voided(start_cluster
     assert weak.log.read_text().count("crashed while applying") == 2 and not bans(weak)
 
 
-def test_the_survivor_of_a_lost_majority_does_not_void_what_the_others_acknowledged(start_cluster):
+def test_the_survivor_of_a_lost_majority_does_not_skip_what_the_others_acknowledged(start_cluster):
     cluster = start_cluster(POISON | {"fault.poison": "no"})
     survivor = cluster.followers()[0]
     survivor.stop()
@@ -232,7 +232,7 @@ def test_the_survivor_of_a_lost_majority_does_not_void_what_the_others_acknowled
     wait_until("it has the key", lambda: survivor.ask("GET", "poison:segfault") == b"alone")
 
 
-def test_an_acknowledged_record_is_not_voided_without_consent(start_node):
+def test_an_acknowledged_record_is_not_skipped_without_consent(start_node):
     node = start_node(POISON | {"fault.poison": "no"})
     ok(node.command("SET", "poison:segfault", 1))
     ok(node.command("ACL", "SETUSER", "default", "resetpass", ">secret"))
@@ -241,7 +241,7 @@ def test_an_acknowledged_record_is_not_voided_without_consent(start_node):
     node.start(wait=False)
     wait_until("it is stuck", lambda: "cannot prove" in str(call(node, [("AUTH", "secret"), ("RAFT.STATUS",)])))
     position = as_dict(call(node, [("AUTH", "secret"), ("RAFT.STATUS",)]))["stuck_at"]
-    assert "NOAUTH" in error_of(node.command("RAFT.VOID", position))
+    assert "NOAUTH" in error_of(node.command("RAFT.SKIP_POISON", position))
 
     node.stop()
     assert f"while it applied a command position={position} command=set" in succeeded(ctl("check", node.folder))
@@ -251,7 +251,7 @@ def test_an_acknowledged_record_is_not_voided_without_consent(start_node):
 
 
 @pytest.mark.parametrize("size", [1, 3])
-def test_the_guide_voids_a_record_that_exhausts_memory(tmp_path, size):
+def test_the_guide_skips_a_record_that_exhausts_memory(tmp_path, size):
     conf = Page(OPERATIONS.read_text()).conf
     alone = re.sub(r"^(initial-members.*|port = 16379)\n", "", conf, flags=re.M)
     machines = Machines(tmp_path, conf if size == 3 else alone)
@@ -272,12 +272,12 @@ def test_the_guide_voids_a_record_that_exhausts_memory(tmp_path, size):
     for section, machine, command, shown in Page(GUIDE.read_text()).steps:
         follow(machines, section, machine, command.replace("INDEX:RECORD", position),
                [line.replace("INDEX:RECORD", position) for line in shown])
-    wait_voided(nodes, 0)
+    wait_skipped(nodes, 0)
     assert nodes[0].command("MGET", "kept", "poison:kill") == [b"yes", None]
 
 
 @pytest.mark.parametrize("fixed", [False, True])
-def test_every_replay_gets_past_a_voided_record(start_cluster, start_node, tmp_path, fixed):
+def test_every_replay_gets_past_a_skipped_record(start_cluster, start_node, tmp_path, fixed):
     cluster = start_cluster(POISON)
     ok(cluster.leader().command("SET", "kept", 1))
     archive = tmp_path / "archive"
@@ -290,8 +290,8 @@ def test_every_replay_gets_past_a_voided_record(start_cluster, start_node, tmp_p
     for node in blocked:
         stuck_at(node)
         checkpoint_blocker(node).mkdir()
-    succeeded(ctl("recover", "--yes", "--void", stuck_at(node), node=node))
-    wait_voided(blocked, 1)
+    succeeded(ctl("recover", "--yes", "--skip-poison", stuck_at(node), node=node))
+    wait_skipped(blocked, 1)
     wait_until("a write follows", lambda: node.ask("SET", "later", 1) == "OK")
     succeeded(ctl("archive", archive, "--once", node=node))
 
@@ -326,7 +326,7 @@ def test_every_replay_gets_past_a_voided_record(start_cluster, start_node, tmp_p
     wait_equal([*cluster.servers, joiner])
 
 
-def test_a_shard_voids_a_record_without_crashing_the_others(start_shards):
+def test_a_shard_skips_a_record_without_crashing_the_others(start_shards):
     shards = start_shards(2, 3, args=POISON)
     owner, *others = sorted(shards.clusters, key=lambda cluster: isinstance(
         cluster.leader().command("GET", "poison:segfault"), RespError))

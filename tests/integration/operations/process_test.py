@@ -114,7 +114,7 @@ def test_clients_connect_through_a_unix_socket(start_node, tmp_path):
 @pytest.mark.slow
 def test_compaction_bounds_disk_usage(start_node):
     """Overwriting a few keys keeps the folder small, because the log is compacted."""
-    args = {"raft.snapshot-entries": 200, "raft.snapshot-bytes": "1mb", "raft.log-write-buffer-bytes": "2mb",
+    args = {"raft.checkpoint-entries": 200, "raft.checkpoint-bytes": "1mb", "raft.log-write-buffer-bytes": "2mb",
             "raft.fsync": "no"}
     node = start_node(args)
     value = b"v" * 1000

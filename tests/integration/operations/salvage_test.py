@@ -58,7 +58,7 @@ def test_the_guide_drops_one_key(tmp_path, size):
     ok(drill.nodes[0].command("SET", "unloadable", 41))
     drill.expect_on_all_nodes({"unloadable": b"41"})
     for node in drill.nodes:
-        ok(node.command("RAFT.SNAPSHOT"))
+        ok(node.command("RAFT.CHECKPOINT"))
     wait_until("a write follows the checkpoint", lambda: drill.nodes[0].ask("SET", "later", "yes") == "OK")
     for machine, node in enumerate(drill.nodes, 1):
         node.stop()

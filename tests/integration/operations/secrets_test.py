@@ -93,7 +93,7 @@ def test_kiwi_ctl_logs_in_as_an_acl_user(node, tmp_path):
     ok(node.command("ACL", "SETUSER", "admin", "on", f">{SECRET}", "+@all", "~*"))
     ok(node.command("ACL", "SETUSER", "default", "off"))
     (tmp_path / "password").write_text(f"{SECRET}\n")
-    for command in (["status"], ["snapshot"], ["backup", tmp_path / "backup"]):
+    for command in (["status"], ["checkpoint"], ["backup", tmp_path / "backup"]):
         succeeded(ctl("--user", "admin", "--password-file", tmp_path / "password", *command, node=node))
     assert "WRONGPASS" in ctl("--user", "other", "--password", SECRET, "status", node=node).stderr
 

@@ -118,7 +118,7 @@ def test_https_needs_a_trusted_certificate_and_sends_the_headers(start_node):
         wait_dropped(wary, "export")
         assert not collector.requests
 
-        node = start_node(exporting(collector.url, headers=headers, ca_cert_file=certificates.authority().file))
+        node = start_node(exporting(collector.url, headers=headers, ca_cert_file=certificates.shared_ca().file))
         traced(node, ("PING",))
         wait_until("the export is counted", lambda: figure(node, "exported_total"), pause=0.1)
         path, sent, _ = collector.requests[0]

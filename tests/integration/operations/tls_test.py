@@ -33,7 +33,7 @@ def is_served(port, context):
 
 
 def anonymous():
-    return ssl.create_default_context(cafile=certificates.authority().file)
+    return ssl.create_default_context(cafile=certificates.shared_ca().file)
 
 
 def shown_name(node):
@@ -142,10 +142,10 @@ def test_a_close_notify_directly_after_a_request_ends_the_connection(node):
 
 
 def test_only_valid_certificates_are_served(node, tmp_path):
-    expired = certificates.authority().issue("expired-client", days=-1).context()
+    expired = certificates.shared_ca().issue("expired-client", days=-1).context()
     foreign = anonymous()
-    stranger = certificates.Authority(tmp_path, "other").issue("stranger")
-    foreign.load_cert_chain(stranger.cert, stranger.key)
+    outsider = certificates.CA(tmp_path, "other").issue("outsider")
+    foreign.load_cert_chain(outsider.cert, outsider.key)
     clients = {"valid": certificates.client_context(), "anonymous": anonymous(), "expired": expired,
                "foreign": foreign, "plain": None}
     for mode, served in (("yes", {"valid"}), ("optional", {"valid", "anonymous"}), ("no", set(clients) - {"plain"})):
@@ -154,9 +154,9 @@ def test_only_valid_certificates_are_served(node, tmp_path):
     wait_until("the failures are counted", lambda: metric(node, "kiwi_tls_failed_handshakes_total") == 8)
 
 
-def test_the_chain_is_completed_from_the_authorities(start_node, tmp_path):
-    root = certificates.authority()
-    middle = certificates.Authority(tmp_path, "middle", parent=root)
+def test_the_chain_is_completed_from_the_ca_file(start_node, tmp_path):
+    root = certificates.shared_ca()
+    middle = certificates.CA(tmp_path, "middle", parent=root)
     bundle = tmp_path / "bundle.crt"
     bundle.write_text(middle.file.read_text() + root.file.read_text())
     node = start_node(tls=True)
@@ -168,7 +168,7 @@ def test_the_chain_is_completed_from_the_authorities(start_node, tmp_path):
 @pytest.mark.parametrize("field, user", [("CN", "anna"), ("uri", "spiffe://kiwi/anna")])
 def test_a_certificate_logs_its_user_in(start_node, tmp_path, field, user):
     node = start_node({"log.audit-file": tmp_path / "audit"}, tls=True)
-    context = certificates.authority().issue("anna", ("spiffe://kiwi/off", "spiffe://kiwi/anna")).context()
+    context = certificates.shared_ca().issue("anna", ("spiffe://kiwi/off", "spiffe://kiwi/anna")).context()
     admin = node.client()
     ok(admin.command("ACL", "SETUSER", "spiffe://kiwi/off", "off", "+@all"))
     ok(admin.command("ACL", "SETUSER", user, "on", "~own", "+@all"))
@@ -227,7 +227,7 @@ def test_stalled_handshakes_count_as_clients_and_end(node, client):
 
 
 def test_config_set_replaces_the_certificate_or_changes_nothing(node, client):
-    issue = certificates.authority().issue
+    issue = certificates.shared_ca().issue
     good, expired = issue("good", password="word"), issue("expired", days=-1)
     for bad in (("tls-cert-file", good.cert), ("tls-cert-file", "/missing"), ("tls-protocols", "TLSv1"),
                 ("tls-cert-file", expired.cert, "tls-key-file", expired.key), ("tls-ciphers", "none-such"),
@@ -241,7 +241,7 @@ def test_config_set_replaces_the_certificate_or_changes_nothing(node, client):
 
 
 def test_changed_files_are_loaded_unless_they_are_bad(start_node):
-    live, renewed = certificates.authority().issue("live", days=3), certificates.authority().issue("renewed", days=90)
+    live, renewed = certificates.shared_ca().issue("live", days=3), certificates.shared_ca().issue("renewed", days=90)
     node = start_node(live.server_args() | {"metrics.port": free_port()}, tls=True)
 
     def days_left():
@@ -261,7 +261,7 @@ def test_changed_files_are_loaded_unless_they_are_bad(start_node):
 
 def test_a_start_without_usable_certificates_says_why():
     assert "tls-cert-file" in Server({"tls-port": free_port()}, tls=False).refused_start()
-    expired = certificates.authority().issue("expired", days=-1)
+    expired = certificates.shared_ca().issue("expired", days=-1)
     assert "has expired" in Server(expired.server_args(), tls=True).refused_start()
 
 

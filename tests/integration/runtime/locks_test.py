@@ -68,7 +68,7 @@ def test_a_batch_resumes_where_a_lock_stopped_it(start_node):
     batch = [("INCR", "{w}n"), ("GET", "{w}n"), ("INCR", "{held}n"), ("GET", "{held}n"), ("APPEND", "{w}s", "ab"),
              ("PING",), ("MULTI",), ("INCR", "{w}n"), ("INCR", "{held}m"), ("GET", "{w}n"), ("EXEC",),
              ("STRLEN", "{w}s"), ("SET", "{held}g", "w"), ("MGET", "{w}n", "{held}m")]
-    node = start_node({**FIXED_POOLS, "raft.snapshot-entries": 2})
+    node = start_node({**FIXED_POOLS, "raft.checkpoint-entries": 2})
     for turn in range(12):
         writers = {str(w): node.client() for w in range(8)}
         with Holder(node, *(f"{{held{w}}}" for w in writers if int(w) % 2 == turn % 2)) as holder:
@@ -97,7 +97,7 @@ def test_a_batch_resumes_where_a_lock_stopped_it(start_node):
 
 def test_checkpoints_and_expiry_do_not_block_the_network_loop(start_node):
     """A due checkpoint and expired keys also need the stripes, but the loop keeps running."""
-    args = {**FIXED_POOLS, "raft.snapshot-entries": 5}
+    args = {**FIXED_POOLS, "raft.checkpoint-entries": 5}
     node = start_node(args)
     setup = node.client()
     for i in range(200):

@@ -552,11 +552,11 @@ def test_backup_has_one_cluster(start_shards, tmp_path):
     one, two = shards.servers
     succeeded(ctl("backup", tmp_path / "whole", node=two))
     one.kill()
-    stranger = shards.new_cluster().servers[0].start(wait=False)
-    ok(create([stranger]).command("SHARD", "BALANCER", "OFF"))
-    stranger.stop()
-    stranger.port, stranger.args["raft.port"] = one.port, one.raft_port
-    stranger.start()
+    outsider = shards.new_cluster().servers[0].start(wait=False)
+    ok(create([outsider]).command("SHARD", "BALANCER", "OFF"))
+    outsider.stop()
+    outsider.port, outsider.args["raft.port"] = one.port, one.raft_port
+    outsider.start()
     mixed = ctl("backup", tmp_path / "mixed", node=two)
     assert mixed.returncode == 1 and "another cluster" in mixed.stderr, mixed
     assert status_fails(two)

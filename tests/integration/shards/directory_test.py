@@ -53,8 +53,8 @@ def test_running_cluster_becomes_the_first_shard():
     ok(one.command("SET", "old", "data"))
     assert "kiwi-report" not in thread_names(one), "the services of a shard start only when they are needed"
 
-    stranger = shards.new_cluster().start().leader()
-    assert "is not blank" in error_of(one.command("SHARD", "ADD", raft_address(stranger)))
+    outsider = shards.new_cluster().start().leader()
+    assert "is not blank" in error_of(one.command("SHARD", "ADD", raft_address(outsider)))
     assert "belongs to shard 1" in error_of(one.command("SHARD", "ADD", raft_address(one)))
     assert "does not answer" in error_of(one.command("SHARD", "ADD", f"127.0.0.1:{free_port()}"))
     assert "no shards" in error_of(one.command("SHARD", "DRAIN", 1))
@@ -98,7 +98,7 @@ def test_second_shard_and_bootstrap_exclude_each_other():
         server.start()
     shards.add_shard(second)
     member = first.followers()[0]
-    ok(member.command("RAFT.SNAPSHOT"))
+    ok(member.command("RAFT.CHECKPOINT"))
     member.stop()
     member.args["raft.bootstrap"] = "yes"
     assert "needs raft.bootstrap no" in member.refused_start()

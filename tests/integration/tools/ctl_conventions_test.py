@@ -69,7 +69,7 @@ def test_every_subcommand_prints_json_and_takes_flags_in_any_place(start_node, t
             assert (result["ok"], result["exit_code"]) == (done.returncode == 0, done.returncode), done
             assert result["ok"] or "--help" not in result["error"], done
             results.setdefault(name, result)
-    assert results["status"]["health"] == "healthy" and results["snapshot"]["reply"] == "OK"
+    assert results["status"]["health"] == "healthy" and results["checkpoint"]["reply"] == "OK"
     assert results["backup"]["bytes"] == (tmp_path / "backup").stat().st_size
     assert results["check"]["checkpoints"][0]["keys"] == results["salvage"]["keys"] == 1
     assert results["key create"]["keys"][0]["role"] == "encrypts"
@@ -158,7 +158,7 @@ def test_destructive_steps_name_the_cluster_and_need_consent(start_cluster):
     succeeded(ctl("add", 9, f"127.0.0.1:{free_port()}", node=leader))
     members = leader.members()
     for words in (["remove", victim.id], ["replace", victim.id], ["promote", 9, "force"], ["load-users"],
-                  ["recover", "--void", "1:0"]):
+                  ["recover", "--skip-poison", "1:0"]):
         message = refusal(ctl(*words, node=leader, env={"KIWI_CTL_YES": "1"}))
         assert f"cluster {leader.status()['cluster_id']} at 127.0.0.1:{leader.port}" in message and "--yes" in message
         assert "Type yes" in refusal(answer(b"no", *words, node=leader))

@@ -58,7 +58,7 @@ def test_a_node_that_cannot_start_is_reported(tmp_path):
 @pytest.mark.slow
 def test_an_unreachable_node_is_retried_until_the_timeout():
     port = free_port()
-    for command in (["status"], ["remove", "2"], ["snapshot"]):
+    for command in (["status"], ["remove", "2"], ["checkpoint"]):
         begin = time.monotonic()
         result = ctl("--node", f"127.0.0.1:{port}", "--timeout", "2", *command)
         assert result.returncode == 1 and result.stdout == "", result
@@ -68,7 +68,7 @@ def test_an_unreachable_node_is_retried_until_the_timeout():
 
 def test_a_server_that_starts_late_is_reached():
     server = Server()
-    waiting = subprocess.Popen([paths.kiwi_ctl(), "--node", f"127.0.0.1:{server.port}", "snapshot"],
+    waiting = subprocess.Popen([paths.kiwi_ctl(), "--node", f"127.0.0.1:{server.port}", "checkpoint"],
                                stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     try:
         assert "trying again" in waiting.stderr.readline()
@@ -127,7 +127,7 @@ def test_the_password_comes_from_an_option_or_the_environment():
     status = json.loads(shown.stdout)
     assert shown.returncode == 0 and status["leader_id"] == 1 and status["members"][0]["role"] == "leader", shown
     for words in ([], ["--password", "wrong"]):
-        for command in ("status", "snapshot"):
+        for command in ("status", "checkpoint"):
             refused = ctl(*node, *words, command, env={"REDISCLI_AUTH": ""})
             assert refused.returncode == 1 and re.search("NOAUTH|WRONGPASS", refused.stderr), refused
             assert "trying again" not in refused.stderr
@@ -153,7 +153,7 @@ def test_a_local_cluster_starts_with_a_password(tmp_path):
 
 
 def test_invalid_arguments_fail():
-    for words in ([], ["frob"], ["add"], ["add", "1"], ["status", "more"], ["snapshot", "now"], ["fault"],
+    for words in ([], ["frob"], ["add"], ["add", "1"], ["status", "more"], ["checkpoint", "now"], ["fault"],
                   ["cluster"], ["--node"], ["--node", "x", "status"], ["--timeout", "0", "status"]):
         result = ctl(*words)
         assert result.returncode == 1 and result.stdout == "" and result.stderr, (words, result)

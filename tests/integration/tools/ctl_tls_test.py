@@ -25,7 +25,7 @@ def test_a_local_cluster_creates_certificates_and_every_command_uses_them(tmp_pa
         for port in cluster.ports:
             wait_until("it finds the leader", lambda: re.search(
                 '"role": ?"leader"', run(port, "status", "--json").stdout.partition('"members"')[0]))
-        for command in (["trace", "t1"], ["backup", tmp_path / "backup"], ["snapshot"]):
+        for command in (["trace", "t1"], ["backup", tmp_path / "backup"], ["checkpoint"]):
             succeeded(run(cluster.ports[1], *command))
 
 
@@ -34,13 +34,13 @@ def test_a_local_cluster_creates_certificates_and_every_command_uses_them(tmp_pa
     (["--sni", "localhost"], None),
     (["--sni", "other.example"], "hostname mismatch"),
     (["--sni", "other.example", "--insecure"], None),
-    (["--cacert", "{stranger.ca}"], "bad certificate"),
-    (["--cert", "{stranger.cert}", "--key", "{stranger.key}"], "unknown ca"),
+    (["--cacert", "{outsider.ca}"], "bad certificate"),
+    (["--cert", "{outsider.cert}", "--key", "{outsider.key}"], "unknown ca"),
     (["--cert", ""], "certificate required"),
 ])
 def test_certificates_are_verified(start_node, tmp_path, flags, error):
-    stranger = certificates.Authority(tmp_path / "other", "other").issue("stranger")
-    result = ctl(*(flag.format(stranger=stranger) for flag in flags), "snapshot", node=start_node(tls=True))
+    outsider = certificates.CA(tmp_path / "other", "other").issue("outsider")
+    result = ctl(*(flag.format(outsider=outsider) for flag in flags), "checkpoint", node=start_node(tls=True))
     assert result.returncode == bool(error) and (error or "") in result.stderr, result
 
 

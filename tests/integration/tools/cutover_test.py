@@ -77,9 +77,9 @@ def test_nodes_that_announce_one_address_are_refused(node, cluster):
     assert "Kiwi is unchanged" in said and "is not at its address" in said
 
 
-def test_a_stranger_at_the_address_of_a_member_is_not_trusted(node, start_cluster, start_reference):
+def test_a_foreign_node_at_the_address_of_a_member_is_not_trusted(node, start_cluster, start_reference):
     cluster = start_cluster(STEADY)
-    leader = announce_port(cluster, node.port)  # The stranger leads a cluster of its own.
+    leader = announce_port(cluster, node.port)  # The outsider leads a cluster of its own.
     follower = next(server for server in cluster.servers if server is not leader)
     assert "is not at its address" in refusal(ctl("--timeout", 3, "import", "--finish", node=follower))
     assert "is not at its address" in ctl("status", node=leader).stdout
@@ -164,7 +164,7 @@ def test_unpause_reaches_a_replica_without_its_master(node, master, replica):
 
 
 @pytest.mark.slow
-def test_servers_that_are_away_are_named_and_a_quorum_of_them_is_refused(node, master, replica):
+def test_unreachable_servers_are_named_and_a_quorum_of_them_is_refused(node, master, replica):
     first, second, third = start_sentinels(master, 3, down_after=5000)
     for server in replica, second, third:
         server.stop()
@@ -172,7 +172,7 @@ def test_servers_that_are_away_are_named_and_a_quorum_of_them_is_refused(node, m
     second.start(command=[second.binary, second.folder / "sentinel.conf", "--sentinel"])
     wait_until("it knows the master", lambda: as_dict(second.command("SENTINEL", "MASTER", "mymaster"))["runid"])
     done = cut_over(master, node)
-    assert done.returncode == 0 and all(f":{away.port}" in done.stderr for away in (replica, third)), done
+    assert done.returncode == 0 and all(f":{down.port}" in done.stderr for down in (replica, third)), done
     master.stop()
     succeeded(ctl("import", "--unpause", source_url(master)))
     assert down_after_ms(first) == down_after_ms(second) == 5000
@@ -272,16 +272,16 @@ def importing(server, slot, owner):
 
 
 def test_keys_of_a_foreign_slot_fail_the_import(node, start_reference, tmp_path):
-    stranger, owner, _, slotless = start_valkey_cluster(start_reference)
-    complaint = f":{stranger.port} has keys of slot {key_slot('a')}"
-    with (importing(stranger, key_slot("a"), owner) as ask,
-          RunningImport(tmp_path, node, "--follow", "--only-this-node", source_url(stranger)) as running):
+    outsider, owner, _, slotless = start_valkey_cluster(start_reference)
+    complaint = f":{outsider.port} has keys of slot {key_slot('a')}"
+    with (importing(outsider, key_slot("a"), owner) as ask,
+          RunningImport(tmp_path, node, "--follow", "--only-this-node", source_url(outsider)) as running):
         running.await_line("press Ctrl-C")
         ask("SET", "a", "stray")
         assert running.wait() == 1 and complaint in running.said()
     assert complaint in refusal(cut_over(owner, node, "--skip-compare"))
     assert node.command("DBSIZE") == 0
-    with importing(stranger, key_slot("a"), owner) as ask:
+    with importing(outsider, key_slot("a"), owner) as ask:
         ask("DEL", "a")
     with importing(slotless, key_slot("a"), owner) as ask:
         ask("SET", "a", "stray")

@@ -300,7 +300,7 @@ def test_a_cutover_copies_users_and_leaves_the_source_paused(node, start_referen
         source.command("CLIENT", "UNPAUSE")
 
 
-def test_an_import_takes_no_password_away(node, client, start_reference):
+def test_an_import_removes_no_password(node, client, start_reference):
     reference = start_reference(NO_DELAY)
     reference.command("ACL", "SETUSER", "admin", "on", "nopass", "+@all")
     client.pipeline([("ACL", "SETUSER", "admin", "on", ">admin"), ("CONFIG", "SET", "requirepass", "ours")])
@@ -318,7 +318,7 @@ def test_an_import_gives_anonymous_clients_no_more_rights(node, client, referenc
     assert done.returncode == 0 and "NOPERM" in node.command("SET", "k", 1), done
 
 
-def test_an_old_journal_does_not_keep_the_password_away(node, client, start_reference):
+def test_an_old_journal_does_not_block_the_password(node, client, start_reference):
     reference = start_reference(NO_DELAY)
     reference.client().pipeline([("SET", "k", 1), ("CONFIG", "SET", "requirepass", "theirs")])
     source = url(reference).replace("//", "//:theirs@")

@@ -42,7 +42,7 @@ def test_a_cutover_under_writes_copies_everything(forbidden, node, source, seed,
     assert values[0] == values[1]
 
 
-def test_a_plain_import_says_that_it_is_no_snapshot(node, source):
+def test_a_plain_import_says_that_it_is_not_a_point_in_time_copy(node, source):
     done = ctl("import", managed_url([source], "acl", "client"), node=node)
     assert done.returncode == 1 and "not imported: the users" in done.stderr, done
     assert "a scan is no snapshot" in done.stderr and 0 < node.command("TTL", "k") <= 600

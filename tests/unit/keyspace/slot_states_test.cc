@@ -145,10 +145,10 @@ TEST_F(SlotStatesTest, WatchSeesOnlyTheSlotsThatMoved) {
   SetState("f", SlotState::kForeign);
   EXPECT_TRUE(Next().ChangedSince("f", before, /*existed=*/false));
 
-  const uint64_t away = index_;
+  const uint64_t moved = index_;
   for (int i = 0; i < 10'000; ++i) Put("{f}" + std::to_string(i));
   SetState("f", SlotState::kServed);
-  EXPECT_TRUE(Next().ChangedSince("f", away, /*existed=*/false));
+  EXPECT_TRUE(Next().ChangedSince("f", moved, /*existed=*/false));
   EXPECT_FALSE(Next().ChangedSince("b", before, /*existed=*/false));
 
   const uint64_t back = index_;

@@ -78,7 +78,7 @@ TEST_F(LoopPoolTest, BusyConnectionMovesLater) {
     void OnMoveWanted(Connection&, Loop&) override { ++asked; }
     void OnInput(Connection& c) override {
       LineEcho::OnInput(c);
-      if (asked > 0) pool_->MoveAway(c, [this](Connection&) { ++moved; });
+      if (asked > 0) pool_->MoveToOtherLoop(c, [this](Connection&) { ++moved; });
     }
     std::atomic<int> asked{0}, moved{0};
 

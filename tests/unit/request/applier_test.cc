@@ -107,16 +107,16 @@ TEST_F(ApplierTest, PositionsCountRecordsSkippedByGuard) {
   records += Command(0, {"set", "key:0", "new"}) + TransactionOf(0, 0, {"set", "key:1", "new"});
   raft::SealGuard(&records);
   for (const int i : {2, 3, 4}) records += Command(0, {"set", Key(i), "new"});
-  applier_.Void({.index = 1, .record = 3});
+  applier_.SkipPoison({.index = 1, .record = 3});
   ASSERT_TRUE(applier_.Apply(EntryWith(1, records), {}, MayBlock::kYes).ok());
   for (const int i : {0, 1, 2, 3, 4}) EXPECT_EQ(IsNew(i), i == 2 || i == 4) << i;
 }
 
-TEST_F(ApplierTest, VoidEntryNamesItsRecordAndIsKnownCommand) {
+TEST_F(ApplierTest, PoisonSkipEntryNamesItsRecordAndIsKnownCommand) {
   const raft::RecordPosition position{.index = 300, .record = 2};
-  const raft::Entry entry{.term = 1, .index = 1, .data = raft::MakeVoid(position)};
-  EXPECT_EQ(raft::ReadVoid(entry), position);
-  EXPECT_FALSE(raft::ReadVoid(EntryWith(1, Command(0, {"set", "_void", "300:2"}))));
+  const raft::Entry entry{.term = 1, .index = 1, .data = raft::MakePoisonSkip(position)};
+  EXPECT_EQ(raft::ReadPoisonSkip(entry), position);
+  EXPECT_FALSE(raft::ReadPoisonSkip(EntryWith(1, Command(0, {"set", "_void", "300:2"}))));
   EXPECT_TRUE(commands::CommandTable::Get().FindByName(applier_.Summarize(entry, 0).command));
 }
 

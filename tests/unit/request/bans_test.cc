@@ -40,7 +40,7 @@ TEST(Bans, EvictTheOldest) {
     Ban(&bans, std::to_string(i) + ":0", {"INCR", std::to_string(i)});
   EXPECT_FALSE(IsBanned(bans, {"INCR", "0"}));
   EXPECT_TRUE(IsBanned(bans, {"INCR", "1"}));
-  EXPECT_EQ(bans.voided(), Bans::kCountMax + 1);
+  EXPECT_EQ(bans.poison_skipped(), Bans::kCountMax + 1);
 }
 
 }  // namespace

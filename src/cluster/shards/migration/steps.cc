@@ -129,13 +129,14 @@ Result<std::string> StepServer::MakeReply(const Status& status) const {
 Status StepServer::CheckOffer(const StepRequest& request) const {
   if (local_.node->feature_level() < request.feature_level)
     return {StatusCode::kInvalidArgument, "the target runs an older version; upgrade it first"};
-  if (request.step.kind == StepKind::kBegin) KIWI_RETURN_IF_ERROR(CheckRoom(request.growth_bytes));
+  if (request.step.kind == StepKind::kBegin)
+    KIWI_RETURN_IF_ERROR(CheckFreeSpace(request.growth_bytes));
   if (local_.store->users_version() < std::max<uint64_t>(request.shared_version, 1))
     return {StatusCode::kBusy, "the target lacks the latest users, functions or settings"};
   return {};
 }
 
-Status StepServer::CheckRoom(uint64_t bytes) const {
+Status StepServer::CheckFreeSpace(uint64_t bytes) const {
   const uint64_t limit = MemoryLimit();
   if (limit == 0 || memory_.FitsAlone(limit, bytes)) return {};
   const std::shared_ptr<const ShardState> state = local_.store->state();

@@ -81,7 +81,7 @@ class StepServer {
   Status CheckOffer(const StepRequest& request) const;
   // Returns an error if `bytes` cannot fit under maxmemory even with evictions, so that a hopeless import evicts no
   // keys.
-  Status CheckRoom(uint64_t bytes) const;
+  Status CheckFreeSpace(uint64_t bytes) const;
   // Reserves `bytes` in the MemoryBudget, and evicts keys if that is needed and allowed.
   Status Reserve(uint64_t bytes);
   uint64_t MemoryLimit() const;

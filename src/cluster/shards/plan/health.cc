@@ -67,7 +67,7 @@ uint64_t ReserveOf(const Space& space, uint64_t reserve_max) {
   return std::min(space.total_bytes / 10, reserve_max);
 }
 
-uint64_t RoomIn(const Space& space, uint64_t reserve_max) {
+uint64_t FreeBytesIn(const Space& space, uint64_t reserve_max) {
   if (space.total_bytes == 0) return kUnlimited;
   return space.free_bytes - std::min(space.free_bytes, ReserveOf(space, reserve_max));
 }
@@ -183,23 +183,23 @@ std::string ProblemOf(const SpareState& spare) {
   return !spare.refusal.empty() || health.well() ? spare.refusal : health.reason;
 }
 
-uint64_t RoomOnMachine(const Vitals& vitals) {
-  return std::min(RoomIn(vitals.memory, kMemoryReserveMax),
-                  RoomIn(vitals.disk, kDiskReserveMax) / kCopiesOnDisk);
+uint64_t FreeBytesOnMachine(const Vitals& vitals) {
+  return std::min(FreeBytesIn(vitals.memory, kMemoryReserveMax),
+                  FreeBytesIn(vitals.disk, kDiskReserveMax) / kCopiesOnDisk);
 }
 
-uint64_t RoomInShard(const ShardSurvey& shard) {
+uint64_t FreeBytesInShard(const ShardSurvey& shard) {
   if (IsCache(shard)) {
     const Vitals& vitals = shard.Leader()->report->vitals;
     Space limit = vitals.maxmemory;
     limit.free_bytes = std::min(limit.total_bytes, limit.free_bytes + vitals.data_bytes);
-    return RoomIn(limit, kUnlimited);
+    return FreeBytesIn(limit, kUnlimited);
   }
   uint64_t room = kUnlimited;
   for (const NodeSurvey& node : shard.nodes) {
     if (!node.reports()) continue;
     const Vitals& vitals = node.report->vitals;
-    room = std::min({room, RoomOnMachine(vitals), RoomIn(vitals.maxmemory, kUnlimited)});
+    room = std::min({room, FreeBytesOnMachine(vitals), FreeBytesIn(vitals.maxmemory, kUnlimited)});
   }
   return room;
 }
@@ -210,7 +210,7 @@ bool IsCache(const ShardSurvey& shard) {
   return std::ranges::all_of(shard.nodes, [](const NodeSurvey& node) {
     if (!node.reports()) return true;
     const Vitals& vitals = node.report->vitals;
-    return RoomIn(vitals.maxmemory, kUnlimited) <= RoomOnMachine(vitals);
+    return FreeBytesIn(vitals.maxmemory, kUnlimited) <= FreeBytesOnMachine(vitals);
   });
 }
 

@@ -60,10 +60,10 @@ Health ScoreAlone(const Vitals& vitals);
 std::string ProblemOf(const SpareState& spare);
 
 // Returns how many more bytes of data fit on a node's machine without touching the reserves.
-uint64_t RoomOnMachine(const Vitals& vitals);
+uint64_t FreeBytesOnMachine(const Vitals& vitals);
 // Returns how many more bytes of data fit on every reporting node of the shard, including under its maxmemory. If
 // IsCache is true, the shard's present data count as room, because they can be evicted.
-uint64_t RoomInShard(const ShardSurvey& shard);
+uint64_t FreeBytesInShard(const ShardSurvey& shard);
 // Returns true if the shard evicts keys, and reaches maxmemory before one of its machines is full.
 bool IsCache(const ShardSurvey& shard);
 

@@ -643,7 +643,7 @@ std::optional<Planner::Candidate> Planner::BestSpare(const ShardSurvey& shard,
     if (spare.shard != kNoShard || state == snapshot_.spares.end()) continue;
     const Vitals& vitals = state->second.vitals;
     if (!ProblemOf(state->second).empty()) continue;
-    if (RoomOnMachine(vitals) < shard.Leader()->report->vitals.data_bytes) continue;
+    if (FreeBytesOnMachine(vitals) < shard.Leader()->report->vitals.data_bytes) continue;
     const Crowding crowding = CrowdingOf(vitals, shard, old);
     if (!best || crowding < best->crowding) best = {spare.address, crowding};
   }
@@ -776,7 +776,7 @@ ShardLoad Planner::LoadOf(const ShardSurvey& shard, SlotSet owned) const {
           .slots = vitals.slots,
           .bytes = vitals.data_bytes,
           .largest_slot_bytes = vitals.largest_slot_bytes,
-          .room_bytes = RoomInShard(shard),
+          .room_bytes = FreeBytesInShard(shard),
           .cache = IsCache(shard),
           .owned = std::move(owned),
           .sizes = measured && !behind ? &sizes->second : nullptr,
@@ -871,7 +871,7 @@ Result<std::vector<Action>> PlanSlots(const Snapshot& snapshot, const Policy& po
   for (const ShardSurvey& shard : Survey(snapshot)) {
     const ShardId id = shard.info->id;
     loads.push_back({.id = id,
-                     .room_bytes = RoomInShard(shard),
+                     .room_bytes = FreeBytesInShard(shard),
                      .cache = IsCache(shard),
                      .draining = shard.info->draining});
     Measure(snapshot.sizes.at(id).slots, slot_bytes, &sizes[id], &loads.back());

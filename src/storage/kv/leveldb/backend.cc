@@ -404,7 +404,7 @@ class LevelEngine final : public DiskEngine {
   Status Flush() override {
     // On a nearly full disk, call Compact instead. It needs less room than the automatic compaction that follows a
     // flush.
-    if (profile_ == Profile::kLog && !DiskFiles(resources_->path, fault_fs_).HasRoomForCopy())
+    if (profile_ == Profile::kLog && !DiskFiles(resources_->path, fault_fs_).HasSpaceForCopy())
       return Compact();
     resources_->env->ReleaseIfFlushWaits(db_.get());
     const Slice nowhere;
@@ -544,7 +544,7 @@ Result<std::unique_ptr<DiskEngine>> OpenEngine(const BackendOptions& options,
   resources->env = std::make_unique<LateCompactionEnv>(
       NewLevelEnv(options.fault_fs != nullptr ? NewLevelFaultEnv(options.fault_fs) : nullptr,
                   options.fault_fs, &resources->wals),
-      !DiskFiles(options.path, options.fault_fs).HasRoomForCopy());
+      !DiskFiles(options.path, options.fault_fs).HasSpaceForCopy());
   resources->cache.reset(leveldb::NewLRUCache(options.block_cache_bytes));
   RemoveLeftoverTables(options, resources->env.get());
   leveldb::DB* native = nullptr;

@@ -255,7 +255,7 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
   rocksdb::Options native;
   native.env = env;
   native.create_if_missing = true;
-  native.disable_auto_compactions = !DiskFiles(options.path, options.fault_fs).HasRoomForCopy();
+  native.disable_auto_compactions = !DiskFiles(options.path, options.fault_fs).HasSpaceForCopy();
   native.paranoid_checks = true;
   // Preallocation takes about 10 MB for each database, which a full disk's reserve may not cover.
   native.allow_fallocate = false;

@@ -155,8 +155,8 @@ TEST(PriorityChannel, OnlyAWaitingTaskCanBeWithdrawn) {
   PriorityChannel channel(options);
   Numbered first(1), second(2), third(3);
   channel.Push(&first, Priority::kLow, Affinity::kAny);
-  const WaitTicket withdrawn = channel.Push(&second, Priority::kLow, Affinity::kAny);
-  const WaitTicket admitted = channel.Push(&third, Priority::kLow, Affinity::kAny);
+  const WaitId withdrawn = channel.Push(&second, Priority::kLow, Affinity::kAny);
+  const WaitId admitted = channel.Push(&third, Priority::kLow, Affinity::kAny);
   EXPECT_TRUE(channel.Withdraw(withdrawn, Priority::kLow));
   EXPECT_FALSE(second.waits);
   EXPECT_EQ(NumberOf(channel.TryPopInline()), 1);

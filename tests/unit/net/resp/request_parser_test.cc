@@ -219,11 +219,13 @@ TEST(RequestParser, LimitsHoldToTheByte) {
 }
 
 TEST(RequestParser, UnauthenticatedClientHasLowerLimits) {
-  const ParserLimits stranger = {.authenticated = false};
-  EXPECT_EQ(ErrorOf("*10\r\n", stranger), "");
-  EXPECT_EQ(ErrorOf("*11\r\n", stranger), "Protocol error: unauthenticated multibulk length");
-  EXPECT_EQ(ErrorOf("*1\r\n$16384\r\n", stranger), "");
-  EXPECT_EQ(ErrorOf("*1\r\n$16385\r\n", stranger), "Protocol error: unauthenticated bulk length");
+  const ParserLimits unauthenticated = {.authenticated = false};
+  EXPECT_EQ(ErrorOf("*10\r\n", unauthenticated), "");
+  EXPECT_EQ(ErrorOf("*11\r\n", unauthenticated),
+            "Protocol error: unauthenticated multibulk length");
+  EXPECT_EQ(ErrorOf("*1\r\n$16384\r\n", unauthenticated), "");
+  EXPECT_EQ(ErrorOf("*1\r\n$16385\r\n", unauthenticated),
+            "Protocol error: unauthenticated bulk length");
 }
 
 TEST(RequestParser, ReportsBytesWantedForLargeValue) {

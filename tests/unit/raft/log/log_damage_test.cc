@@ -215,7 +215,7 @@ class BackendDamage : public LogDamage {};
 
 TEST_P(BackendDamage, NamesWrongRecords) {
   const auto store = [&](const std::string& child,
-                         const std::function<void(storage::WriteBatch*)>& spoil) {
+                         const std::function<void(storage::WriteBatch*)>& damage_batch) {
     storage::BackendOptions options;
     options.name = GetParam();
     options.path = dir_.Child(child);
@@ -230,7 +230,7 @@ TEST_P(BackendDamage, NamesWrongRecords) {
       EXPECT_TRUE(log->CreateSnapshot(SnapshotToDamage(3, 2)).ok());
     }
     const auto batch = backend->NewBatch();
-    spoil(batch.get());
+    damage_batch(batch.get());
     EXPECT_TRUE(backend->Write({}, batch.get()).ok());
     const auto log = LogStorage::Open(backend.get());
     const StatusCode code =

@@ -19,7 +19,7 @@ class FailoverTest : public ::testing::Test {
         },
         "the target leads");
   }
-  void ForwardIntoTheVoid(Write& write) {
+  void ForwardAndLose(Write& write) {
     cluster.host(follower).holds_forwards = true;
     Propose(cluster.node(follower), write);
     WaitUntil([&] { return cluster.host(follower).held_forwards() == 1; },
@@ -48,7 +48,7 @@ class FailoverTest : public ::testing::Test {
 
 TEST_F(FailoverTest, DelayedForwardToReelectedLeaderRunsOnce) {
   Write write("once");
-  ForwardIntoTheVoid(write);
+  ForwardAndLose(write);
   TransferTo(third);
   TransferTo(leader);
   WaitUntil([&] { return write.done(); }, "the write is settled");
@@ -59,7 +59,7 @@ TEST_F(FailoverTest, DelayedForwardToReelectedLeaderRunsOnce) {
 
 TEST_F(FailoverTest, ForwardIsResentAfterBrokenLinkAndRunsOnce) {
   Write write("once");
-  ForwardIntoTheVoid(write);
+  ForwardAndLose(write);
   cluster.node(follower).proposer().OnLinkDown(leader);
   WaitUntil([&] { return write.done(); }, "the write is settled");
   EXPECT_TRUE(write.applied);
@@ -69,7 +69,7 @@ TEST_F(FailoverTest, ForwardIsResentAfterBrokenLinkAndRunsOnce) {
 
 TEST_F(FailoverTest, LostWriteOfClientThatLeftIsNotRepeated) {
   Write write("never");
-  ForwardIntoTheVoid(write);
+  ForwardAndLose(write);
   write.wants_retry = false;
   TransferTo(third);
   WaitUntil([&] { return write.done(); }, "the write is settled");

@@ -76,9 +76,9 @@ TEST_F(CallsTest, ServiceWithoutCalleeIsRefused) {
 
 TEST_F(CallsTest, CallerNeedsTheSecret) {
   node_.Start();
-  TestNode stranger(9, [](TransportOptions& o) { o.secrets = {"wrong"}; });
-  stranger.Start();
-  const Outcome outcome = Call(*stranger.transport, node_, CallService::kIdentity);
+  TestNode outsider(9, [](TransportOptions& o) { o.secrets = {"wrong"}; });
+  outsider.Start();
+  const Outcome outcome = Call(*outsider.transport, node_, CallService::kIdentity);
   EXPECT_EQ(outcome.reply.status().code(), StatusCode::kConfig);
   EXPECT_FALSE(outcome.sent);
 }

@@ -77,7 +77,7 @@ TEST(Handshake, RefusesFramesOutOfOrder) {
 }
 
 // An unproven client learns nothing, whatever it sends and whichever node it asks for.
-TEST(Strangers, LearnNothing) {
+TEST(UnauthenticatedPeers, LearnNothing) {
   TestNode a(1, Secrets({"right"}));
   TestNode b(2, Secrets({"right"}));
   a.Start(kCluster);
@@ -92,7 +92,7 @@ TEST(Strangers, LearnNothing) {
   }
 }
 
-TEST(Strangers, LearnOnlyThatVersionDiffers) {
+TEST(UnauthenticatedPeers, LearnOnlyThatVersionDiffers) {
   TestNode node(1);
   node.Start();
   RawPeer peer(node.transport->port());

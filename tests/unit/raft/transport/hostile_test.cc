@@ -158,7 +158,7 @@ TEST_F(Hostile, NewConnectionReplacesOldOne) {
   EXPECT_TRUE(Eventually([&] { return a_.recorder.service_count() == 2; }));
 }
 
-TEST_F(Hostile, ManyStrangersDoNotBlockMembers) {
+TEST_F(Hostile, ManyUnauthenticatedConnectionsDoNotBlockMembers) {
   std::vector<std::unique_ptr<RawPeer>> crowd;
   for (int i = 0; i < 300; ++i) {  // more than the limit
     crowd.push_back(std::make_unique<RawPeer>(port()));

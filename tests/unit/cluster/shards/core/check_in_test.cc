@@ -128,7 +128,7 @@ TEST_F(CheckInTest, RecoveredSourceTakesExportOutcomeFromOthers) {
   }
 }
 
-TEST_F(CheckInTest, RecoveredSourceVoidsACommitThatWasOverruled) {
+TEST_F(CheckInTest, RecoveredSourceDiscardsACommitThatWasOverruled) {
   MakeReady();
   const ShardState applied = one_;
   Take({StepKind::kCommit});

@@ -135,9 +135,9 @@ TEST_F(BusTest, RefusesOtherShardsAndUnknownMethods) {
 }
 
 TEST_F(BusTest, RefusesAWrongSecret) {
-  BusNode stranger(1, [](raft::TransportOptions& o) { o.secrets = {"wrong"}; });
-  stranger.Start();
-  ExpectNotHandled(TryOnce(stranger, b_.address()), StatusCode::kConfig, "raft.secret");
+  BusNode outsider(1, [](raft::TransportOptions& o) { o.secrets = {"wrong"}; });
+  outsider.Start();
+  ExpectNotHandled(TryOnce(outsider, b_.address()), StatusCode::kConfig, "raft.secret");
 }
 
 TEST_F(BusTest, NodeWithoutABusRefuses) {

@@ -1,4 +1,4 @@
-#include "base/strangers.h"
+#include "base/unauthenticated.h"
 
 #include <linux/tcp.h>
 #include <netinet/in.h>

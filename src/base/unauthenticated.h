@@ -1,5 +1,5 @@
 // How all ports treat unauthenticated peers: how long the reply to a login is delayed, and which
-// connection is evicted when there are too many (docs/decisions/079-strangers.md).
+// connection is evicted when there are too many (docs/decisions/079-unauthenticated-connections.md).
 #pragma once
 
 #include <array>

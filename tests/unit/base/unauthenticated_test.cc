@@ -1,4 +1,4 @@
-#include "base/strangers.h"
+#include "base/unauthenticated.h"
 
 #include <gtest/gtest.h>
 
@@ -37,7 +37,7 @@ TEST(ChooseEvicted, SilentConnectionsGoFirstAndLoginsLast) {
   }
 }
 
-TEST(ChooseEvicted, TalkingStrangersEvictNeitherNewcomersNorOtherSources) {
+TEST(ChooseEvicted, TalkingConnectionsEvictNeitherNewcomersNorOtherSources) {
   std::vector<Evictable> all = {{1, Stage::kSilent}, {1, Stage::kTalking}};
   all.resize(32, {2, Stage::kTalking});
   EXPECT_EQ(ChooseEvicted(all), 2U);

@@ -1,4 +1,4 @@
-"""Unauthenticated peers can guess only slowly, and displace nobody. See docs/decisions/079-strangers.md."""
+"""Unauthenticated peers can guess only slowly, and displace nobody. See docs/decisions/079-unauthenticated-connections.md."""
 import contextlib
 import socket
 import ssl
