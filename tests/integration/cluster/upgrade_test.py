@@ -70,16 +70,16 @@ def test_the_guide_rolls_forward_and_back_under_load(tmp_path, seed):
     servers = list(machines.servers.values())
     for server in servers:
         server.wait_ready()
-    builds = {"Prepare": paths.kiwi_server(), "Roll forward": next_build(), "Go back": paths.kiwi_server()}
+    builds = {"Prepare": paths.kiwi_server(), "Rolling upgrade": next_build(), "Roll back": paths.kiwi_server()}
     with MixedLoad(servers, seed) as load:
-        for section in ("Prepare", "Roll forward", "Go back", "Roll forward", "Finish"):
+        for section in ("Prepare", "Rolling upgrade", "Roll back", "Rolling upgrade", "Finalize the upgrade"):
             for server in servers:
                 server.binary = builds.get(section, server.binary)
             for machine in [1] if section == "Prepare" else machines.servers:
                 for _, _, command, shown in steps_of(section):
                     follow(machines, section, machine, command, shown)
                 load.await_progress()
-            if section == "Roll forward":
+            if section == "Rolling upgrade":
                 for server in servers:
                     assert_not_yet(server)
                 assert servers[0].command("RAFT.CHECKPOINT") == "OK", "the older build must load this checkpoint"
@@ -89,7 +89,7 @@ def test_the_guide_rolls_forward_and_back_under_load(tmp_path, seed):
 
 def test_the_guide_moves_a_load_from_blue_to_green(start_cluster, seed):
     blue, green = start_cluster(STEADY), start_cluster(STEADY, binary=next_build())
-    ((_, _, command, (shown,)),) = steps_of("Blue-green")
+    ((_, _, command, (shown,)),) = steps_of("Blue-green upgrade")
     words = command.replace("10.0.0.1:6379", f"127.0.0.1:{blue.followers()[0].port}").split()[1:]
     assert blue.leader().command("ACL", "SETUSER", "app", "on", ">secret", "+@all", "~*") == "OK"
     with MixedLoad(blue.servers, seed) as load:

@@ -141,7 +141,7 @@ def test_a_newcomer_sets_up_a_secure_cluster_and_repairs_it(tmp_path):
         site.follow_operations("Replace a node")
         site.servers[1].kill()
         site.servers[2].kill()
-        site.follow_operations("Lost majority")
+        site.follow_operations("Quorum loss")
         site.follow(4, f"{REDIS_CLI} get greeting", "hello")
 
         wait_until("the archiver follows the new generation", lambda: any(tmp_path.glob("4/var/lib/*/generation-1")))

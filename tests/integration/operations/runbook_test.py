@@ -10,7 +10,7 @@ def prepare(machines, section):
     key = f"before {section}"
     machines.ask(1, "SET", key, "yes")  # the cluster serves between all procedures
     wait_until("a new voter has opened to clients", lambda: machines.servers[3].ask("GET", key) == b"yes")
-    if section == "Lost majority":
+    if section == "Quorum loss":
         machines.servers[1].kill()
         machines.servers[2].kill()
     if section == "Full disk":
@@ -32,9 +32,9 @@ def test_the_runbook_shows_what_its_commands_print(tmp_path):
         if section != before:
             print(f"--- {section}", flush=True)
             prepare(machines, section)
-            if section == "Restore":
+            if section == "Restore from a backup":
                 wait_until("a rejoined node has the survivor's data",
-                           lambda: machines.servers[2].ask("GET", "before Lost majority") == b"yes")
+                           lambda: machines.servers[2].ask("GET", "before Quorum loss") == b"yes")
             before = section
         follow(machines, section, machine, command, shown)
         if command.startswith("df "):
