@@ -35,7 +35,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Node {{ $labels.peer }} of {{ $labels.job }} is down, and missing from service discovery"
-          description: "The cluster tolerates one failure less. Look for a pod that cannot be scheduled."
+          description: "The cluster can tolerate one fewer failure. Look for a pod that cannot be scheduled."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwimembervanished'
 
       - alert: KiwiNoLeader
@@ -58,7 +58,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ or $labels.job (printf "Shard %s of cluster %s" $labels.shard $labels.cluster_id) }} has {{ $value }} leaders'
-          description: "Each may take writes that the other never sees. Stop the nodes of the wrong one."
+          description: "Each leader may accept writes that the other never sees. Stop the nodes that follow the wrong leader."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwitwoleaders'
 
       - alert: KiwiNoNodeServes
@@ -79,7 +79,7 @@ groups:
           summary: >-
             {{ $labels.instance }} of {{ $labels.job }} is
             {{ range printf "kiwi_node_state{job=%q, instance=%q} == 1" $labels.job $labels.instance | query }}{{ .Labels.state }}{{ end }}
-          description: "The node refuses clients. Its /health tells why, and what to do."
+          description: "The node refuses clients. Its /health explains why, and what to do."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinodeoutofservice'
 
       - alert: KiwiNodeCannotServe
@@ -89,7 +89,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} cannot serve clients"
-          description: "The node is down, knows no leader, has diverged from it or cannot write its log. Its /health tells which."
+          description: "The node is down, has no leader, has diverged from the leader or cannot write its log. Check its /health."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinodecannotserve'
 
       - alert: KiwiNodeStuck
@@ -98,7 +98,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} is stuck at a command that crashes or hangs it"
-          description: "The node refuses clients. Its /health tells why the cluster does not void the command."
+          description: "The node refuses clients. Its /health explains why the cluster does not skip this poison record automatically."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinodestuck'
 
       - alert: KiwiPoisonRecordSkipped
@@ -107,8 +107,8 @@ groups:
           kiwi_raft_skipped_poison_records > kiwi_raft_skipped_poison_records offset 1h)
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has voided a command that crashed or hung its nodes"
-          description: "The cluster serves again, and refuses the same call."
+          summary: "{{ $labels.job }} has skipped a poison record: a command that crashed or hung its nodes"
+          description: "The cluster is serving again, and rejects further identical calls."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwipoisonrecordskipped'
 
       - alert: KiwiDivergence
@@ -136,7 +136,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} has lost data, and is not repaired yet"
-          description: "A repair needs a majority of intact members. The node's log and /health tell what it waits for."
+          description: "A repair needs a majority of intact members. The node's log and /health show what it is waiting for."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinodenotrepaired'
 
       - alert: KiwiDiskDamage
@@ -152,7 +152,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} held {{ $value | humanize }} elections in 10 minutes"
-          description: "Writes pause during each. Look for an unstable network, overloaded machines or a slow disk."
+          description: "Writes pause during each election. Look for an unstable network, overloaded machines or a slow disk."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwirepeatedelections'
 
       - alert: KiwiReplicationLag
@@ -161,7 +161,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Node {{ $labels.peer }} of {{ $labels.job }} lags {{ $value | humanizeDuration }} behind the leader"
-          description: "The node is down, cut off or slow. Until it catches up, the cluster tolerates one failure less."
+          description: "The node is down, cut off or slow. Until it catches up, the cluster can tolerate one fewer failure."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwireplicationlag'
 
       - alert: KiwiDiskSpace
@@ -202,7 +202,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "The users or passwords in the configuration of {{ $labels.instance }} are not in force"
+          summary: "The users or passwords in the configuration of {{ $labels.instance }} have not been applied"
           description: "A user or password that was removed from the files still works."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwiusersnotapplied'
 
@@ -211,7 +211,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the {{ $labels.certificate }} certificate expires in {{ $value | humanizeDuration }}"
-          description: "Clients and nodes cannot connect after that."
+          description: "Once it expires, clients and nodes cannot connect."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwicertificateexpiry'
 
       - alert: KiwiCertificateNotLoaded
@@ -220,7 +220,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot load its certificate files"
-          description: "The node still uses the old certificates, but would not start again. Its log has the reason."
+          description: "The node still uses the old certificates, but would fail to restart. Its log has the reason."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwicertificatenotloaded'
 
       - alert: KiwiKeySourceFailed
@@ -228,7 +228,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} could not start again from its key file or key command"
+          summary: "{{ $labels.instance }} would fail to restart, because its key file or key command does not provide its keys"
           description: "Do not restart the node: it may hold the only copy of its master key."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwikeysourcefailed'
 
@@ -239,7 +239,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} refuses requests of priority {{ $labels.priority }}"
-          description: "Too many of them failed or timed out. kiwi_breaker_failures_total tells why."
+          description: "Its circuit breaker opened because too many requests failed or timed out. See kiwi_breaker_failures_total for the reason."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwibreakeropen'
 
       - alert: KiwiMaxmemoryNearlyReached
@@ -322,7 +322,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} nodes hear of no leader of shard {{ $labels.failed }}"
+          summary: "{{ $value }} nodes cannot reach a leader of shard {{ $labels.failed }}"
           description: "The shard has no leader, or is cut off from the other shards. Its slots may be down."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwisharddown'
 
@@ -340,7 +340,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "A migration of shard {{ $labels.shard }} ({{ $labels.job }}) stays {{ $labels.phase }}"
+          summary: "A migration of shard {{ $labels.shard }} ({{ $labels.job }}) is stuck in phase {{ $labels.phase }}"
           description: "Its slots may be down until source and target have leaders that reach each other."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwimigrationstuck'
 
@@ -349,7 +349,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Migrations from shard {{ $labels.shard }} ({{ $labels.job }}) fail repeatedly"
-          description: "The slots stay where they are. CLUSTER GETSLOTMIGRATIONS on that shard tells why."
+          description: "The slots stay where they are. CLUSTER GETSLOTMIGRATIONS on that shard shows why."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwimigrationsfailing'
 
       # The offset keeps frequent changes from looking like a lag.
@@ -360,7 +360,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Shard {{ $labels.shard }} ({{ $labels.job }}) lacks a change of users, functions or settings"
+          summary: "Shard {{ $labels.shard }} ({{ $labels.job }}) has not applied a change to users, functions or settings"
           description: "A revoked password may still work there. The log of the leader of shard 1 has the reason."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwisharedstatebehind'
 
@@ -370,5 +370,5 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The job {{ $labels.job }} scrapes {{ $value }} shards"
-          description: "The other alerts and the dashboards take a job for one Raft group. Give each shard its own job."
+          description: "The other alerts and the dashboards assume that each job is a single Raft group. Give each shard its own job."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwishardsinonejob'

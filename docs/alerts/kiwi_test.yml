@@ -108,7 +108,7 @@ tests:
           - exp_labels: {severity: warning, job: kiwi, instance: a}
             exp_annotations:
               <<: &out_of_service
-                description: The node refuses clients. Its /health tells why, and what to do.
+                description: The node refuses clients. Its /health explains why, and what to do.
                 runbook_url: docs/guides/runbooks.md#kiwinodeoutofservice
               summary: a of kiwi is barred
           - exp_labels: {severity: warning, job: kiwi-2, instance: d}
@@ -163,7 +163,7 @@ tests:
           - {labels: '{alertname="KiwiPartition", node="1", peer="2"}', value: 1}
           - {labels: '{alertname="KiwiPartition", node="2", peer="1"}', value: 1}
 
-  - name: A node is stuck, and then its cluster voids a record
+  - name: A node is stuck, and then its cluster skips a poison record
     interval: 15s
     input_series:
       - *monitored
@@ -466,7 +466,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="KiwiShardsInOneJob", job="kiwi"}', value: 1}
 
-  - name: One cluster vanishes beside another, and one is away for a moment
+  - name: One cluster vanishes beside another, and one is down for a moment
     interval: 15s
     input_series:
       - {series: 'up{job="kiwi", instance="a"}', values: '1x4 stale'}

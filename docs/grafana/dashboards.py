@@ -129,9 +129,9 @@ DASHBOARDS = {
             graph("Batches taken from the queue", "ops", rate("kiwi_queue_taken_total", "priority")),
             graph("Batches refused by a full queue", "ops", rate("kiwi_queue_refused_total", "priority")),
             graph("Paused clients", "short", total("kiwi_backpressure_clients", "cause"),
-                  about="full: the queue has no room. unread: the client does not read its replies."),
+                  about="full: the queue is full. unread: the client does not read its replies."),
             graph("Backpressure events", "ops", rate("kiwi_backpressure_events_total", "cause")),
-            graph("Requests waiting for room", "short", total("kiwi_backpressure_requests", "instance")),
+            graph("Requests waiting for queue space", "short", total("kiwi_backpressure_requests", "instance")),
         ],
         "Circuit breakers": [
             states("State", BREAKER, total("kiwi_breaker_state", "instance priority", "max")),
@@ -203,7 +203,7 @@ DASHBOARDS = {
             graph("Current sync", "s", total("kiwi_raft_log_sync_age_seconds", "instance", "max"),
                   about="Time since it started. A disk that hangs shows here first."),
             graph("Waiting writes", "short", total("kiwi_raft_proposals_waiting", "instance"),
-                  about="Writes that wait for room in the log, or for earlier writes to be committed."),
+                  about="Writes that wait for space in the log, or for earlier writes to be committed."),
             graph("Failed writes and syncs", "ops", rate("kiwi_storage_errors_total", "instance")),
         ],
         "Checkpoints": [

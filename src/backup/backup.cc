@@ -179,8 +179,8 @@ void Backups::AddStats(metrics::Report& out) {
               "Committed entries that kiwi-ctl archive has not stored; 0 without an archiver."},
              archive.lag_entries());
   rows.Gauge({"kiwi_encryption_key_source_failed",
-              "1 while the key file or command fails or lacks a needed key, so that the node could "
-              "not start again."},
+              "1 while the key file or command fails or lacks a needed key, so that the node would "
+              "fail to restart."},
              !key_watch.fault().empty());
 }
 

@@ -206,7 +206,7 @@ constexpr CommandSpec kBackupCommands[] = {
 constexpr CommandSpec kArchiveSubcommands[] = {
     Spec("fetch", ArchiveFetch, 4, kWithData, kNoKeys,
          {"generation-id index", "7.0.0", "O(N) where N is the size of the reply",
-          "Returns the committed entries behind an index."}),
+          "Returns the committed entries after an index."}),
     Spec("forget", ArchiveForget, 2, kWithData, kNoKeys,
          {"", "7.0.0", "O(N) where N is the size of the reply",
           "Makes this node forget its archiver."}),
@@ -230,10 +230,11 @@ constexpr CommandSpec kRaftBackupCommands[] = {
     Spec("raft.rotate_key", RotateKey, 1, kWithData, kNoKeys,
          {"", "7.0.0", "O(N) where N is the number of keys",
           "Reads this node's encryption keys again, and rewrites its data under the first one. "
-          "Answers once the data need no other key."}),
+          "Replies once no other key is needed."}),
     Spec("raft.checkpoint", WriteCheckpoint, 1, kWithData, kNoKeys,
          {"", "7.0.0", kCheckpointCost,
-          "Writes a checkpoint, behind which the log is compacted; answers once it is durable."}),
+          "Writes a checkpoint and compacts the log up to it. Replies once the checkpoint is "
+          "durable."}),
 };
 
 }  // namespace

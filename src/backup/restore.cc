@@ -45,7 +45,7 @@ Result<std::optional<Commands>> ReadCommands(const raft::Entry& entry) {
   return std::optional(std::move(commands));
 }
 
-// Returns the positions of the records that are voided (marked to be skipped) by entries after `index`.
+// Returns the positions of the poison records that are skipped by entries after `index`.
 std::vector<raft::RecordPosition> FindSkippedPoison(const Reader& archive, raft::LogIndex index) {
   std::vector<raft::RecordPosition> skipped;
   // Ignore errors: Replayer reports a damaged entry if it gets that far.
@@ -56,13 +56,13 @@ std::vector<raft::RecordPosition> FindSkippedPoison(const Reader& archive, raft:
   return skipped;
 }
 
-// Refuses a backup that contains the effects of a record that an operator has voided later.
+// Refuses a backup that contains the effects of a poison record that an operator skipped later.
 Status CheckFreeOfPoison(const Reader& archive, const Backup& backup) {
   for (const raft::RecordPosition position : FindSkippedPoison(archive, backup.index)) {
     if (position.index > backup.index) continue;
     return {StatusCode::kCorruption,
-            fmt::format("{} contains the record {}, which was voided later", archive.PathOf(backup),
-                        position.ToString())};
+            fmt::format("{} contains the poison record {}, which was skipped later",
+                        archive.PathOf(backup), position.ToString())};
   }
   return {};
 }

@@ -30,7 +30,7 @@ class LoginThrottle {
   LoginThrottle();
 
   // Counts a login at the monotonic time `now_ms`. Returns the milliseconds for which the caller must
-  // hold back its answer, and all further requests of its connection.
+  // delay its answer, and all further requests of its connection.
   int64_t Count(PeerSource source, bool accepted, int64_t now_ms) KIWI_EXCLUDES(mu_);
 
  private:

@@ -137,19 +137,20 @@ void RemoveRestoreArgs(std::vector<std::string>* args) {
 std::string UsageText() {
   return R"(usage: kiwi-server [FILE] [--OPTION VALUE ...] [-]
 
-Starts a node from FILE (INI or redis.conf), stdin (-), $KIWI_OPTION and flags.
+Starts a Kiwi node. Options come from FILE (INI or redis.conf format), standard
+input (-), environment variables such as KIWI_PORT, and flags.
 
 Common options:
-  --port PORT, --bind ADDRESS ...   listen for clients here
+  --port PORT, --bind ADDRESS ...   where to listen for clients
   --dir PATH                        keep all data in this directory
   --maxmemory SIZE                  limit the memory for data, such as 2gb
   --raft.fsync always|everysec|no   choose when the log is synced to disk
-  --raft.port PORT                  listen for other nodes here
-  --raft.join HOST:PORT             join the cluster of this member
+  --raft.port PORT                  where to listen for other nodes
+  --raft.join HOST:PORT             join the cluster that this node belongs to
   --metrics.port PORT               serve /metrics and /health over HTTP
 
-For one start with an empty dir (see docs/operations.md):
-  --restore-from BACKUP|ARCHIVE     start a new cluster from these data
+Restoring, on the first start with an empty directory (see docs/operations.md):
+  --restore-from BACKUP|ARCHIVE     start a new cluster from this data
 
   --check-config                    check the configuration and exit
   --print-config                    print all options with their defaults

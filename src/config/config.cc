@@ -103,7 +103,7 @@ Status Config::ReadSecretFile(size_t option) {
   if (path.empty()) return {};
   const std::string where = WhereLocked(option + 1);
   if (!values_[option].text.empty()) {
-    return Error(fmt::format("{}: {} is set as well ({}); allowed: one of the two", where,
+    return Error(fmt::format("{}: {} is set as well ({}); set only one of the two", where,
                              row.shown_name(), places_[option]));
   }
   KIWI_RETURN_IF_ERROR(CheckRereadable(path).WithContext(where));
@@ -122,8 +122,8 @@ Status Config::CheckConflicts() const {
   const auto conflict = FindConflict(values_);
   if (!conflict) return {};
   return Error(fmt::format("{}: {}{}{}", WhereLocked(IndexOf(conflict->option), conflict->with),
-                           conflict->reason,
-                           conflict->allowed.empty() ? "" : "; allowed: ", conflict->allowed));
+                           conflict->reason, conflict->allowed.empty() ? "" : "; use ",
+                           conflict->allowed));
 }
 
 std::string Config::WhereLocked(size_t option, std::string_view with) const {

@@ -58,7 +58,10 @@ std::string WhyUnknown(const std::string& name) {
 }
 
 std::string WhyWrong(const OptionSpec& row, const Status& status) {
-  return fmt::format("{}; allowed: {}", status.message(), DescribeAllowed(row));
+  const std::string rule = "must be " + DescribeAllowed(row);
+  // Redis's messages of the form "argument must be ..." would only repeat the rule.
+  if (row.type != OptionType::kString && status.message().starts_with("argument")) return rule;
+  return fmt::format("{}; {}", status.message(), rule);
 }
 
 // Each `save` adds its pairs to the earlier ones, and an empty one removes them all.

@@ -169,7 +169,7 @@ using Rows = std::vector<OptionSpec>;
 struct Conflict {
   std::string_view option;  // The option to change.
   std::string reason;
-  std::string allowed = {};    // Empty if the reason says it.
+  std::string allowed = {};    // Completes "use ...". Empty if the reason says it.
   std::string_view with = {};  // The other option. Its location is shown if `option` is not set.
 };
 

@@ -368,6 +368,7 @@ bool HasName(const OptionSpec& row, std::string_view name) {
 }
 
 std::string Range(const OptionSpec& row, std::string_view what) {
+  if (row.min == row.max) return std::to_string(row.min);
   if (row.max == kUnbounded) return fmt::format("{} of at least {}", what, row.min);
   return fmt::format("{} from {} to {}", what, row.min, row.max);
 }
@@ -513,11 +514,11 @@ std::string DescribeAllowed(const OptionSpec& row) {
     case OptionType::kOctal:
       return "an octal number from 0 to 777";
     case OptionType::kEnum:
-      return "one of " + ListChoices(row);
+      return (ChoicesOf(row).size() == 1 ? "" : "one of ") + ListChoices(row);
     case OptionType::kEnumSet:
       return "one or more of " + ListChoices(row);
     case OptionType::kString:
-      return "one value, in quotes where it holds blanks";
+      return "a single value, quoted if it contains spaces";
     case OptionType::kLines:
       return "text";
     case OptionType::kWords:
@@ -525,13 +526,13 @@ std::string DescribeAllowed(const OptionSpec& row) {
     case OptionType::kIntegers:
       return fmt::format("3 ascending integers from {} to {}", row.min, row.max);
     case OptionType::kEvents:
-      return "letters out of Ag$lshzxeKEtmdnocaSTIV";
+      return "letters from Ag$lshzxeKEtmdnocaSTIV";
     case OptionType::kPercentiles:
       return "numbers from 0 to 100";
     case OptionType::kSavePoints:
       return "pairs of seconds and changes";
     case OptionType::kOutputLimits:
-      return "for each of normal, replica, pubsub: hard limit, soft limit, soft seconds";
+      return "groups of class (normal, replica or pubsub), hard limit, soft limit and soft seconds";
   }
   return {};
 }

@@ -69,7 +69,7 @@ std::string NearestOption(std::string_view name);
 std::string NearestOption(std::string_view section, std::string_view name);
 std::string NearestSection(std::string_view section);
 
-// Returns a phrase such as "an integer from 0 to 65535".
+// Returns a phrase that completes "must be", such as "an integer from 0 to 65535".
 std::string DescribeAllowed(const OptionSpec& row);
 // Returns true if more than one word may follow the option's name.
 bool TakesSeveralWords(const OptionSpec& row);

@@ -281,7 +281,7 @@ class Archiver {
                    {{"event", "gap"}, {"first", before + 1}, {"last", committed}});
       }
       writer_.ContinueAt(committed);
-      return Poll();  // Fetch first, or a backup could compact the next entries away.
+      return Poll();  // Fetch first, or a backup could compact the log past the next entries.
     }
     if (const std::string& frame = (*reply)["frame"].text; !frame.empty())
       KIWI_RETURN_IF_ERROR(writer_.Append(frame));

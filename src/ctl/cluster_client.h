@@ -21,7 +21,7 @@ Result<std::string> FindPassword(const std::string& given, const std::string& fi
 
 // The values of --cacert, --cert, --key, --sni and --insecure.
 struct TlsFlags {
-  std::string cacert = {};  // Empty means the authorities of the system.
+  std::string cacert = {};  // Empty means the system's CAs.
   std::string cert = {};
   std::string key = {};  // Empty means that `cert` holds the key.
   std::string sni = {};

@@ -146,8 +146,8 @@ constexpr Forwarder kRaftForwarders[] = {
      "[ID]", 0, 1},
     {"checkpoint", "Write a checkpoint on --node and compact its log", "RAFT.CHECKPOINT",
      Recipient::kGivenNode},
-    {"unban", "Allow the call of a voided record again", "RAFT.UNBAN", Recipient::kLeader,
-     "INDEX:RECORD", 1, 1},
+    {"unban", "Lift the ban on the call of a skipped poison record", "RAFT.UNBAN",
+     Recipient::kLeader, "INDEX:RECORD", 1, 1},
     {"load-users", "Replace the users of all nodes by the aclfile of --node", "ACL LOAD",
      Recipient::kGivenNode, "", 0, 0, PreviewLoadUsers},
 };
@@ -339,7 +339,7 @@ void AddTlsFlags(CLI::App* app, const std::string& prefix, TlsFlags* flags) {
   const auto add = [&](const char* name, std::string* value, const char* text, const char* help) {
     app->add_option(prefix + name, *value, help)->option_text(text)->take_last();
   };
-  add("cacert", &flags->cacert, "FILE", "Trust these authorities instead of the system's");
+  add("cacert", &flags->cacert, "FILE", "Trust these CAs instead of the system's");
   add("cert", &flags->cert, "FILE", "Show this certificate");
   add("key", &flags->key, "FILE", "The certificate's key; KIWI_CTL_KEY_PASS has its password");
   add("sni", &flags->sni, "NAME", "Expect this name in certificates instead of the host");
@@ -923,7 +923,7 @@ class CommandLine {
         ->option_text("A,B,C")
         ->delimiter(',')
         ->check(CLI::Range(1, 55'535));
-    create->add_flag("--tls", local_.tls, "Create a test authority, and use only TLS");
+    create->add_flag("--tls", local_.tls, "Create a test CA, and use only TLS");
     create->add_option("--server", local_.server, "Path of kiwi-server");
     create->footer("Arguments after -- go to every kiwi-server.");
   }

@@ -1,7 +1,7 @@
 // Connects to a server whose address another server has announced, and verifies who answers.
 //
 // An announced address is meant for clients. It may lead to a load balancer, to another member, or from
-// this machine to a stranger. A step that must reach one certain server therefore connects through
+// this machine to an unrelated server. A step that must reach one certain server therefore connects through
 // ConnectToMember. Any thread may call these functions.
 #pragma once
 

@@ -34,6 +34,7 @@
 namespace kiwi::datadir {
 
 inline constexpr char kDataLabelFileName[] = "data-label";
+// Holds the last skipped poison record. The name is part of the format of version 0.9.
 inline constexpr char kPoisonRecordFileName[] = "voided-record";
 
 struct DataLabel {

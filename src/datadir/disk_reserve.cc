@@ -23,7 +23,8 @@ uint64_t ReserveBytes(const std::string& folder, uint64_t write_buffer_bytes) {
 Status CheckFreeSpace(const std::string& folder) {
   const Result<storage::DiskSpace> disk = storage::DiskSpaceOf(folder);
   if (!disk.ok() || disk->free_bytes >= ReserveBytes(folder, 0) / 2) return {};
-  return {StatusCode::kNoSpace, "the disk of " + folder + " is full; make room, or stop that node"};
+  return {StatusCode::kNoSpace,
+          "the disk of " + folder + " is full; free some space, or stop that node"};
 }
 
 DiskReserve::DiskReserve(const std::string& folder, uint64_t bytes, raft::DurableLog* log,

@@ -59,41 +59,46 @@ constexpr Setting kAll[] = {
          "XCFGSET changes it for one stream. Equal on all nodes.")},
     {&KeyspaceOptions::maxmemory,
      Bytes("storage.maxmemory", {}, kFromField, 0, kUnbounded, kRedis | kMutable | kBasic,
-           "Memory limit: above it, commands that need more memory are refused; 0: no limit. Equal "
+           "Memory limit for the data. Above it, keys are evicted or commands that need more "
+           "memory are refused (see maxmemory-policy); 0: no limit. Equal "
            "on all nodes.")},
     {&KeyspaceOptions::maxmemory_policy,
      Enum("storage.maxmemory-policy", {}, kFromField,
           "volatile-lru|volatile-lfu|volatile-random|volatile-ttl|allkeys-lru|allkeys-lfu|allkeys-"
           "random|noeviction|volatile-lrfu|allkeys-lrfu|volatile-lrm|allkeys-lrm",
           kRedis | kMutable | kBasic,
-          "Keys that are evicted to keep maxmemory: of all keys or of those with a time to live, "
-          "the least recently used (lru), the least frequently used (lfu), by both (lrfu, which "
-          "misses least), the least recently modified (lrm), any, or those that expire soonest. "
-          "noeviction: none. Equal on all nodes.")},
+          "Which keys to evict at maxmemory. allkeys-* policies consider all keys, and volatile-* "
+          "policies only keys with a time to live. They evict the least recently used (lru), the "
+          "least frequently used (lfu), a combination of both that has the best hit rate (lrfu), "
+          "the least recently modified (lrm), random keys, or those that expire soonest (ttl). "
+          "noeviction refuses writes instead. Equal on all nodes.")},
     {&KeyspaceOptions::maxmemory_samples,
      Int("storage.maxmemory-samples", {}, kFromField, 1, 1000, kRedis | kMutable,
-         "Number of keys compared to find one to remove. Higher values choose better and cost "
-         "more. Equal on all nodes.")},
+         "Number of keys sampled for each eviction. Higher values are more accurate but use more "
+         "CPU. Equal on all nodes.")},
     {&KeyspaceOptions::lfu_log_factor,
      Int("storage.lfu-log-factor", {}, kFromField, 0, kIntMax, kRedis | kMutable,
-         "Accesses that raise a key's frequency, for the lfu policies: higher values tell busy "
-         "keys apart. Equal on all nodes.")},
+         "Logarithmic factor of the access counter of the lfu policies. With higher values, the "
+         "counter rises more slowly and so distinguishes very hot keys. Equal on all nodes.")},
     {&KeyspaceOptions::lfu_decay_time,
      Int("storage.lfu-decay-time", {}, kFromField, 0, kIntMax, kRedis | kMutable,
-         "Minutes without access that lower a key's frequency by one; 0: it never falls. Equal on "
+         "Minutes without access after which a key's access counter is decremented; 0: never. "
+         "Equal on "
          "all nodes.")},
     {&KeyspaceOptions::proto_max_bulk_len,
      Bytes("network.proto-max-bulk-len", {}, kFromField, kMiB, kStringBytesMax, kRedis | kMutable,
            "Maximum length of a command's argument and of a string value. Equal on all nodes.")},
     {&KeyspaceOptions::notify_keyspace_events,
      Row(OptionType::kEvents, "storage.notify-keyspace-events", {}, kFromField, kRedis | kMutable,
-         "Changes of keys that are published: K and E choose the channels (__keyspace@0__:key, "
-         "__keyevent@0__:event), S, T, I and V those that name fields of hashes, the other letters "
-         "the classes of events, A nearly all of them; empty: none. Equal on all nodes.")},
+         "Keyspace notifications to publish. K and E select the channels (__keyspace@0__:key, "
+         "__keyevent@0__:event), and S, T, I and V select the channels that name hash fields. The "
+         "other letters select classes of events, and A selects nearly all classes; empty: none. "
+         "Equal on all nodes.")},
     {&KeyspaceOptions::apply_work_limit,
      Int("storage.apply-work-limit", {}, kFromField, 1000, kApplyLimitMax, kMutable,
-         "Work that one script or transaction may do, or a single command beyond reading its keys. "
-         "One unit is a Lua instruction; the default lasts 3 to 25 seconds. Equal on all nodes.")},
+         "Maximum work of one script or transaction, or of a single command beyond reading its "
+         "keys. One unit is a Lua instruction; the default corresponds to 3 to 25 seconds. Equal "
+         "on all nodes.")},
     {&KeyspaceOptions::apply_growth_limit,
      Bytes("storage.apply-growth-limit", {}, kFromField, 0, kApplyLimitMax, kMutable,
            "Bytes of values that one script, transaction or command may add beyond its arguments; "

@@ -317,7 +317,7 @@ void HttpEndpoint::Impl::ResumeUntilStopped() {
 }
 
 // Returns 200, or the status of the refusal. Only authorized requests count against the rate limits, so
-// that strangers cannot use them up.
+// that unauthenticated connections cannot use them up.
 std::optional<int> HttpEndpoint::Impl::Admit(MHD_Connection* connection, Audience audience) {
   if (audience == Audience::kAnybody) return 200;
   const char* const header =

@@ -86,18 +86,19 @@ config::Rows MetricsRows(MetricsOptions& o) {
           "TCP port of the HTTP endpoint for /metrics (Prometheus), /health, /livez and /readyz; "
           "0: no endpoint."),
       Enum("metrics.tls", Via<ToEndpointTls>(&o), "no", "no|yes|mutual", 0,
-           "yes: the endpoint speaks HTTPS, with tls-cert-file. mutual: its clients must also show "
-           "a certificate."),
+           "yes: the endpoint speaks HTTPS, with tls-cert-file. mutual: its clients must also "
+           "present a certificate."),
       Text("metrics.user", &o.http.credentials.user, "kiwi", kMutable,
-           "User name for the password below (HTTP basic authentication)."),
-      Words("metrics.password", &o.http.credentials.passwords, "", kMutable | kSecret,
-            "Password of that user, or several while you change it; empty: none. CONFIG GET never "
-            "shows it."),
+           "User name for HTTP basic authentication, used with metrics.password."),
+      Words(
+          "metrics.password", &o.http.credentials.passwords, "", kMutable | kSecret,
+          "Password of metrics.user, or several while you rotate it; empty: none. CONFIG GET never "
+          "shows it."),
       Words("metrics.token", &o.http.credentials.tokens, "", kMutable | kSecret | kBasic,
-            "Bearer token that is accepted instead of the password, or several; empty: none. A "
-            "browser gives it as the password. CONFIG GET never shows it."),
+            "One or more bearer tokens that are accepted instead of the password; empty: none. In "
+            "a browser, enter the token as the password. CONFIG GET never shows it."),
       Int("metrics.rate-limit", &o.http.requests_per_second, kFromField, 0, 100000, kMutable,
-          "Maximum number of requests per second to the endpoint. Further ones are answered 429. "
+          "Maximum number of requests per second to the endpoint. Further requests get status 429. "
           "0: no limit."),
       Int("metrics.interval-ms", &o.interval_ms, kFromField, 100, 3600000, kMutable,
           "Milliseconds between two samples of the history (INFO history, RAFT.STATUS HISTORY)."),
@@ -111,14 +112,15 @@ config::Rows TracingRows(TracingOptions& o) {
   return {
       Text("tracing.endpoint", &o.target.url, "", 0,
            "URL of an OpenTelemetry collector for OTLP/HTTP, such as http://127.0.0.1:4318. The "
-           "path is /v1/traces unless the URL has one. Empty: the node makes no spans."),
+           "path is /v1/traces unless the URL has one. Empty: tracing is disabled."),
       Text("tracing.headers", &o.target.headers, "", kSecret,
            "HTTP headers for the collector, as in OTEL_EXPORTER_OTLP_HEADERS: "
            "name=value,name=value. CONFIG GET never shows them."),
       Text("tracing.ca-cert-file", &o.target.ca_cert_file, "", 0,
-           "Authorities that may sign the certificate of an https collector; empty: the system's."),
+           "PEM file with the CAs that may sign the certificate of an HTTPS collector; empty: the "
+           "system's CAs."),
       Text("tracing.service-name", &o.service_name, kFromField, 0,
-           "The attribute service.name of the spans. Give each cluster a name of its own."),
+           "The attribute service.name of the spans. Use a different name for each cluster."),
   };
 }
 

@@ -355,8 +355,8 @@ void OtlpExporter::AddStats(metrics::Report& out) const {
   rows.Counter({"kiwi_spans_exported_total", "Spans that the collector has accepted."},
                exported_.load());
   rows.Counters({"kiwi_spans_dropped_total",
-                 "Spans that were dropped: overflow, the queue was full; export, the collector "
-                 "refused them or was not reached."},
+                 "Spans that were dropped, by reason: overflow (the queue was full) or export (the "
+                 "collector refused them or was unreachable)."},
                 [this](metrics::Samples& samples) {
                   samples.Add({{"reason", "overflow"}}, queue_->dropped());
                   samples.Add({{"reason", "export"}}, failed_.load());

@@ -22,11 +22,11 @@ class OtlpClient;
 struct OtlpTarget {
   std::string url;           // The path defaults to /v1/traces.
   std::string headers;       // A secret, in the form of OTEL_EXPORTER_OTLP_HEADERS.
-  std::string ca_cert_file;  // If empty, the system's authorities are trusted.
+  std::string ca_cert_file;  // If empty, the system's CAs are trusted.
 };
 
 struct TracingOptions {
-  OtlpTarget target;  // Without a URL, the node makes no spans.
+  OtlpTarget target;  // Without a URL, tracing is disabled.
   std::string service_name = "kiwi";
 };
 

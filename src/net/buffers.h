@@ -83,7 +83,7 @@ class InputBuffer {
   // it lives, whatever the connection reads or consumes. Empty if there is no data yet.
   InputBlock Take() const { return block_ ? block_.Share() : InputBlock(); }
 
-  // Makes room for at least n more bytes after data(), and returns its start. Sets *capacity to its size. May move
+  // Reserves space for at least n more bytes after data(), and returns its start. Sets *capacity to its size. May move
   // data() to a new block, but never overwrites bytes that an InputBlock still references.
   char* Reserve(size_t n, size_t* capacity);
   void Commit(size_t n);
@@ -96,7 +96,7 @@ class InputBuffer {
   // Releases memory after the handler has seen the input. Frees the block if all bytes are consumed. Otherwise copies
   // the rest to a block of fitting size, if it is in the loop's `slab` or in a much larger block.
   void Park(const InputBlock& slab);
-  // Makes room after all received bytes, without changing data().
+  // Reserves space after all received bytes, without changing data().
   void ReserveAhead();
   bool has_ahead() const { return !ahead_.empty(); }
   // end_offset() is the end of data() in its block. tail() and room() describe the free space for the next read.

@@ -64,7 +64,7 @@ class Connection final : private LoopTask {
   Loop& loop();
   InputBuffer& input() { return input_; }
   // Tells the next read how large input().data() must become for the handler to continue
-  // (RequestParser::bytes_wanted()), so that it can make room for a large value. The buffer grows
+  // (RequestParser::bytes_wanted()), so that it can reserve space for a large value. The buffer grows
   // only in proportion to the bytes received, so a false announcement costs little memory.
   //
   // The hint lasts for one read; set it again in OnInput until the value is complete. 0 means

@@ -179,7 +179,7 @@ class Authorizer {
   Step LogInByCertificate(Batch& batch);
   // Confirms a provisional login if that needs no wait.
   void ConfirmLogin(Batch& batch);
-  // Holds a request back, or rejects it, if it must not run while this node's ACL users may be stale (see the class
+  // Delays a request, or rejects it, if it must not run while this node's ACL users may be stale (see the class
   // comment). Call this after CheckLogin and CheckPermissions. Returns nullopt if the request may run.
   std::optional<Step> AwaitCurrentUsers(Batch& batch, Request& request);
 

@@ -248,7 +248,7 @@ Status Applier::ReplayRecord(ApplyPosition& position, std::string_view bytes) {
                                                                                : WouldWait();
 }
 
-// Skips a voided record and bans its call. Also restarts the keyspace checksum, because later entries may carry the
+// Skips a poison record and bans its call. Also restarts the keyspace checksum, because later entries may carry the
 // checksum of a node that did apply the record.
 Status Applier::SkipPoisonRecord(ApplyPosition& position, std::string_view bytes) {
   const raft::RecordPosition here{.index = progress_.index, .record = position.ordinal};
@@ -265,7 +265,7 @@ Status Applier::SkipPoisonRecord(ApplyPosition& position, std::string_view bytes
   poison_records_.erase(here);
   ++position.ordinal;
   const std::string name = commands::NameOfRecord(calls);
-  KIWI_LOG(kError, "skipped a voided record, and banned its call position={} command={}",
+  KIWI_LOG(kError, "skipped a poison record and banned its call position={} command={}",
            here.ToString(), name);
   if (on_poison_skip_) on_poison_skip_(here, name, bytes);
   return {};
@@ -479,7 +479,7 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
   for (; pass.applied < pass.next; ++pass.applied) {
     if (pass.applied == prefetched) prefetched = PrefetchRequests(batch, pass.applied);
     if (!ApplyRequest(position, batch, batch.requests[pass.applied])) return false;
-    // A blocking command that found nothing has no reply yet, so there is none to hold back for woken clients.
+    // A blocking command that found nothing has no reply yet, so there is none to delay for woken clients.
     EndRecord(pass.found_nothing ? nullptr : &batch);
   }
   if (!RemoveKeys(position, batch)) return false;

@@ -59,7 +59,7 @@ class Applier final : public raft::StateMachine {
           datadir::SnapshotKeeper* snapshots, const raft::EntryTime& clock);
   ~Applier() override;
 
-  // Receives the name and the bytes of each voided record, which all nodes skip because it has crashed or hung one of
+  // Receives the name and the bytes of each poison record, which all nodes skip because it has crashed or hung one of
   // them (raft/node/poison_tracker.h). The callback may block.
   using OnPoisonSkip =
       std::function<void(raft::RecordPosition, std::string_view name, std::string_view bytes)>;
@@ -164,7 +164,7 @@ class Applier final : public raft::StateMachine {
   bool ApplyExec(ApplyPosition& position, Batch& batch, const Request& request,
                  resp::ReplyWriter& reply);
   // Proposes the commands of the blocked clients that the last record has woken. `cause` is that record's batch, or
-  // null. Its reply is held back until those commands have finished.
+  // null. Its reply is delayed until those commands have finished.
   void ServeBlocked(Batch* cause);
   bool RemoveKeys(ApplyPosition& position, Batch& batch);
   Status ReplayTransaction(ApplyPosition& position, const raft::TransactionRecord& record);

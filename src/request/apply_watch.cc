@@ -229,7 +229,7 @@ Status ApplyWatch::Store(const raft::MarkRule& rule) {
   rule_ = rule;
   Status status = OpenAndSync();
   // If the mark could not be written, try to remove the file and carry on. A stale file could falsely prove that a
-  // record was never applied, whereas a missing one only keeps this node from voiding records.
+  // record was never applied, whereas a missing one only keeps this node from skipping poison records.
   if (status.ok() || rule.idle.proof || !RemoveApplyMark(dir_).ok()) return status;
   KIWI_LOG(kWarn, "this node cannot mark a record that stops it error=\"{}\"", status.message());
   file_missing_ = true;

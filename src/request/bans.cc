@@ -57,7 +57,7 @@ constexpr CommandSpec kBanCommands[] = {
     Spec("_void", ApplyPoisonSkip, 2, kWrite | kFast | kInternal, kNoKeys,
          {"", "7.0.0", "O(1)", "Makes all nodes skip an earlier record."}),
     Spec(kUnbanCommand, ApplyUnban, 2, kWrite | kInternal | kAllStripes, kNoKeys,
-         {"", "7.0.0", "O(1)", "Lifts the ban of a voided record."}),
+         {"", "7.0.0", "O(1)", "Lifts the ban on a skipped poison record."}),
 };
 
 }  // namespace

@@ -1,4 +1,4 @@
-// A record that has crashed or hung the server is voided: all nodes skip it (docs/decisions/048-poison-records.md). Its
+// A record that has crashed or hung the server is a poison record: all nodes skip it (docs/decisions/048-poison-records.md). Its
 // call is then banned, because a client that retries the call would stop the cluster again. The bans are stored in the
 // keyspace, so all nodes refuse the same calls.
 #pragma once
@@ -46,7 +46,7 @@ class Bans {
   std::string Refusal(LoggedCalls calls) const;
 
   bool empty() const { return bans_.empty(); }
-  // Returns how many records the cluster has ever voided.
+  // Returns how many poison records the cluster has ever skipped.
   uint64_t poison_skipped() const { return poison_skipped_; }
   // Returns "position=name" for each ban, separated by commas.
   std::string ToString() const;

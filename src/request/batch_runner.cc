@@ -409,7 +409,7 @@ void BatchRunner::ProposeAgain(Batch& batch) {
   pass.slots_version = path_.admission.slots_version();
   pass.skipped = false;
   if (MustAwaitSlots(batch)) {
-    // A blocking command starts over instead of waiting here, which would hold back the reply to
+    // A blocking command starts over instead of waiting here, which would delay the reply to
     // the client that woke it.
     if (LogsBlockingCommand(batch)) return RunAgain(batch);
     pass.skipped = true;
@@ -532,7 +532,7 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   CompleteUnlessHeld(batch);
 }
 
-// Returns the batch to its session, unless its reply is held back for clients that it woke (Pass::held_reply). `held`
+// Returns the batch to its session, unless its reply is delayed for clients that it woke (Pass::held_reply). `held`
 // is dropped after Complete, so a woken client is answered before the client that woke it.
 void BatchRunner::CompleteUnlessHeld(Batch& batch) {
   const std::shared_ptr<Batch> held = std::move(batch.pass.held_reply);

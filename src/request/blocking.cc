@@ -648,14 +648,14 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
                                   keyspace::LockMode::kSharedBriefly, ThreadMayBlock());
   if (!lock.held()) return batch.MoveToWorker();
   if (reads_->SlotsChanged(batch)) return Step::kEndPass;
-  // A resumed client gets here before Admission::Admit. If its slot has moved away, go on, so that Admit redirects it.
+  // A resumed client gets here before Admission::Admit. If its slot has moved to another shard, continue, so that Admit redirects it.
   const keyspace::SlotState slot = StateOfSlot(keyspace_->slots(), *request.command, args);
   if (slot == keyspace::SlotState::kForeign) return std::nullopt;
   const keyspace::Db db(*keyspace_, request.db, reads_->Now(&due));
   const Found found =
       slot == keyspace::SlotState::kServed ? FindResult(batch, request, db) : Found::kNothing;
   const bool has_result = found != Found::kNothing;
-  // The dispatcher holds back new writes during CLIENT PAUSE. A client that blocked before the
+  // The dispatcher pauses new writes during CLIENT PAUSE. A client that blocked before the
   // pause keeps waiting here.
   batch.wait.paused = has_result && batch.wait.waited() && request.command->Is(commands::kWrite) &&
                       dispatcher_->paused();

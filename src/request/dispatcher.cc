@@ -104,7 +104,7 @@ void LoopState::Tick(int64_t now_ms) {
 }
 
 void LoopState::ResubmitWaiting() {
-  // Sessions that a new pause holds back go to the end of the queue, and wait for the next call.
+  // Sessions that a new pause affects go to the end of the queue, and wait for the next call.
   for (size_t n = waiting_.size(); n > 0 && !waiting_.empty(); --n) {
     waiting_.front()->Resubmit();
   }
@@ -202,7 +202,7 @@ void Dispatcher::Pause(PauseMode mode, int64_t until_ms) {
   pause_until_ms_ = std::max(pause_until_ms_.load(), until_ms);
 }
 
-// A command that has already blocked is not held back, so that it can still time out during the pause.
+// A command that has already blocked is not paused, so that it can still time out during the pause.
 // BlockingController::AwaitKeys keeps it from writing.
 bool Dispatcher::Holds(const Batch& batch) const {
   return paused() && !batch.next_has_blocked() && !batch.pass.awaited_replicas &&

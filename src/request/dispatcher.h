@@ -1,5 +1,5 @@
 // The dispatcher passes batches through the priority channel to the threads that run them. It asks
-// the circuit breaker, holds batches back during CLIENT PAUSE, and tells paused sessions when to
+// the circuit breaker, pauses batches during CLIENT PAUSE, and tells paused sessions when to
 // submit again. LoopState is its counterpart on each net loop.
 #pragma once
 
@@ -22,7 +22,7 @@
 
 namespace kiwi::request {
 
-// The commands that CLIENT PAUSE holds back.
+// The commands that CLIENT PAUSE affects.
 enum class PauseMode : uint8_t { kWrites, kAll };
 
 class Batch;
@@ -94,7 +94,7 @@ class LatencySum {
 struct Backpressure {
   Pauses full;                              // A priority level of the channel was full.
   Pauses unread;                            // A client left too many replies unread.
-  std::atomic<size_t> waiting_requests{0};  // Requests that a full level holds back.
+  std::atomic<size_t> waiting_requests{0};  // Requests that wait because their level is full.
   // Bytes of input buffered for clients that must read their replies first.
   std::atomic<int64_t> read_ahead{0};
   // Latencies of the loops that have ended. LoopState has those of running loops.
@@ -131,7 +131,7 @@ class UpcomingKeys {
 // --- the state of a net loop ---
 //
 // The sessions of one net loop share a LoopState: the list of sessions, the
-// queue of sessions that CLIENT PAUSE holds back, latencies, and the batches that the circuit
+// queue of sessions that CLIENT PAUSE has paused, latencies, and the batches that the circuit
 // breaker watches. The loop holds it as its context.
 
 // Only the loop's thread may call the methods, except where noted.
@@ -213,7 +213,7 @@ class LoopState {
 // --- the dispatcher ---
 
 struct SubmitResult {
-  bool paused = false;                                 // CLIENT PAUSE holds the batch back.
+  bool paused = false;                                 // CLIENT PAUSE has paused the batch.
   scheduler::WaitId wait_id = scheduler::kDidNotWait;  // Set if the batch's level was full.
 };
 
@@ -239,7 +239,7 @@ class Dispatcher {
   size_t under_way() const { return under_way_.load(); }
 
   // --- CLIENT PAUSE ---
-  // Holds back all requests, or only those that write, until Unpause or the monotonic time
+  // Pauses all requests, or only those that write, until Unpause or the monotonic time
   // `until_ms`.
   void Pause(PauseMode mode, int64_t until_ms);
   void Unpause();

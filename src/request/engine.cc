@@ -421,7 +421,7 @@ void Engine::SavePoisonRecord(std::string_view record) const {
   if (!log_on_disk() || keys_->current() != storage::kNoKey) return;
   const std::string path = dir_ + "/" + datadir::kPoisonRecordFileName;
   if (const Status kept = storage::ReplaceFile(path, record); !kept.ok())
-    KIWI_LOG(kWarn, "cannot keep the voided record error=\"{}\"", kept.message());
+    KIWI_LOG(kWarn, "cannot save the skipped poison record error=\"{}\"", kept.message());
 }
 
 Status Engine::StartScrubber(std::function<void()> restart) {
@@ -850,7 +850,7 @@ Status Engine::BeginGeneration() {
       .term = first.front().term,
       .vote = membership.voters.size() == 1 ? membership.voters.front() : raft::kNoNode,
       .commit = membership.index};
-  // Drop an apply mark that proves a record was never applied here. With it, this node would void a record that the
+  // Drop an apply mark that proves a record was never applied here. With it, this node would skip as poison a record that the
   // lost members may have acknowledged to a client.
   if (log_on_disk() && ReadApplyMark(dir_, label_.disk_id).mark.proof)
     KIWI_RETURN_IF_ERROR(RemoveApplyMark(dir_));
@@ -916,16 +916,16 @@ config::Rows EngineRows(EngineOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
       Text("storage.dir", &o.dir, "./data", kRedis | kBasic,
-           "Folder of all data. It is created if missing, and locked against a second server."),
+           "Data directory. It is created if missing, and locked against a second server."),
       Enum("storage.backend", &o.log_engine, kFromField, "segments", 0,
-           "Engine that stores the Raft log and the checkpoints. segments: files of Kiwi's own, "
+           "Engine that stores the Raft log and the checkpoints. segments: Kiwi's own file format, "
            "with the fastest durable writes. With every engine, all data must fit in memory. "
            "Existing data can only be opened with the engine that wrote them. memory stores "
            "nothing, for tests.",
            "raft.log-engine", storage::BackendNames),
       Text("raft.log-dir", &o.log_dir, "", 0,
-           "Folder of the Raft log, for example on another disk; empty: log under storage.dir. The "
-           "server refuses to start if existing data have no log there."),
+           "Directory of the Raft log, for example on another disk; empty: the subdirectory log of "
+           "dir. The server refuses to start if it has data but finds no log there."),
       Bytes("raft.log-cache-bytes", &o.log_cache_bytes, kFromField, 64 * kKiB, kUnbounded, 0,
             "Memory for the newest entries of the log."),
       Bytes("raft.log-write-buffer-bytes", &o.log_buffer_bytes, "64mb", kMiB, kUnbounded, 0,
@@ -935,7 +935,7 @@ config::Rows EngineRows(EngineOptions& o) {
             "Rate at which the log and the checkpoint are read in the background to find damage; "
             "0: never."),
       Int("storage.scrub-interval-ms", &o.scrub.interval_ms, kFromField, 100, 2592000000, 0,
-          "Milliseconds between the end of one such pass and the start of the next."),
+          "Milliseconds between the end of one scrub pass and the start of the next."),
       Int("storage.max-open-files", &o.max_open_files, kFromField, 16, 1048576, 0,
           "Maximum number of files that the log engines rocksdb and leveldb keep open. Reduced if "
           "'ulimit -n' is low."),
@@ -948,11 +948,13 @@ config::Rows KeySourceRows(storage::KeySource& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
       Text("storage.encryption-key-file", &o.file, "", kBasic | kReread,
-           "File with the master keys that encrypt the log, checkpoints and backups, one on each "
-           "line (kiwi-ctl key create). The first encrypts, and all decrypt. The line none stands "
-           "for unencrypted data. kiwi-ctl rotate-key makes the server use a changed file."),
+           "File with the master keys that encrypt the log, checkpoints and backups, one per line "
+           "(see kiwi-ctl key create). The first key encrypts new data, and any of them can "
+           "decrypt. A line with the word none stands for unencrypted data. Run kiwi-ctl "
+           "rotate-key after changing the file."),
       Text("storage.encryption-key-command", &o.command, "", kSecret,
-           "Shell command that prints the master keys instead, for example from a key management "
+           "Shell command that prints the master keys, as an alternative to encryption-key-file, "
+           "for example from a key management "
            "service. CONFIG GET never shows it."),
       Int("storage.encryption-key-timeout-ms", &o.timeout_ms, kFromField, 1, 600000, 0,
           "Milliseconds after which the key command is killed and counts as failed."),
@@ -1074,7 +1076,8 @@ void Engine::AddApplyStats(metrics::Report& out) {
   const metrics::Rows rows(out, metrics::kInfoRaft | metrics::kPageRaft);
   rows.With("node", node_->id())
       .Gauges({"kiwi_raft_skipped_poison_records",
-               "Records that the cluster has ever voided, because they crashed or hung its nodes."},
+               "Poison records (commands that crashed or hung nodes) that the cluster has ever "
+               "skipped."},
               [this](metrics::Samples& samples) {
                 samples.Add({}, applier_->bans().poison_skipped());
               });

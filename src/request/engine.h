@@ -139,7 +139,7 @@ class Engine {
   Status ResealUsers() KIWI_EXCLUDES(scrubber_mu_);
   // Starts the ApplyWatch, which restarts this program with `restart_args` if applying a record crashes or hangs.
   void StartWatch(std::vector<std::string> restart_args);
-  // Saves the bytes of a voided record for a bug report, unless the data are encrypted. Blocks.
+  // Saves the bytes of a skipped poison record for a bug report, unless the data are encrypted. Blocks.
   void SavePoisonRecord(std::string_view record) const;
   // See Scrubber::Start and Scrubber::Stop. Stop the scrubber before the applier's collaborators are destroyed.
   Status StartScrubber(std::function<void()> restart);

@@ -14,7 +14,7 @@ inline constexpr std::string_view kStorageFailedError =
     "the disk works again; see RAFT.STATUS.";
 
 inline constexpr std::string_view kShortOfSpaceError =
-    "MISCONF The disk is full or failing. Writes that add data are refused until there is room; "
+    "MISCONF The disk is full or failing. Writes that add data are refused until space is freed; "
     "see RAFT.STATUS.";
 
 inline constexpr std::string_view kDisputedError =

@@ -98,7 +98,7 @@ class Evictor {
   // Return true if memory use is above maxmemory, or close to it. Both return false unless the evictor is enabled.
   bool OverLimit() const;
   bool NearLimit() const;
-  // Evicts keys to make room for a write that adds `bytes`. If the data are far above the limit, it frees little more
+  // Evicts keys to free memory for a write that adds `bytes`. If the data are far above the limit, it frees little more
   // than `bytes`, and leaves the excess to EvictAhead.
   Outcome EvictFor(uint64_t bytes);
   // Evicts for about a millisecond, towards a mark below maxmemory. `expired_bytes` are already

@@ -39,8 +39,8 @@ void AddPauseStats(const Pauses& pauses, std::string_view clients_field, int64_t
                    const metrics::Rows& rows) {
   rows.Counter("events",
                {"kiwi_backpressure_events_total",
-                "Times that reading from a client was paused: full, the channel had no room; "
-                "unread, the client does not read its replies."},
+                "Times that reading from a client was paused, by reason: full (the channel was "
+                "full) or unread (the client does not read its replies)."},
                pauses.events());
   rows.Gauge(clients_field, {"kiwi_backpressure_clients", "Clients that are paused now."},
              pauses.now());
@@ -70,7 +70,7 @@ void AddBackpressureStats(const Backpressure& backpressure, const net::LoopPool&
   AddPauseStats(backpressure.full, "waiting_clients", now_ns,
                 rows.With("cause", "full", "backpressure_"));
   rows.Gauge("backpressure_waiting_requests",
-             {"kiwi_backpressure_requests", "Requests waiting for room in the channel."},
+             {"kiwi_backpressure_requests", "Requests waiting because the channel is full."},
              backpressure.waiting_requests.load());
   LatencySum delayed;
   LatencySum others;
@@ -83,7 +83,7 @@ void AddBackpressureStats(const Backpressure& backpressure, const net::LoopPool&
   rows.Field("backpressure_delayed_batches", delayed.count());
   constexpr metrics::Metric kMean = {
       "kiwi_backpressure_batch_seconds",
-      "Mean time of batches that had to wait for room in the channel, and of all others.",
+      "Mean time of batches that were delayed by a full channel, and of all other batches.",
       metrics::kFromUs};
   rows.With("batches", "delayed").Gauge("backpressure_delayed_mean_us", kMean, delayed.mean_us());
   rows.With("batches", "others").Gauge("backpressure_others_mean_us", kMean, others.mean_us());
@@ -158,7 +158,7 @@ void RequestPath::AddStats(const net::LoopPool& loops, metrics::Report& out) {
   limit.Bytes("maxmemory", memory.limit_bytes());
   limit.With("eviction", memory.evictor().enabled() ? "yes" : "no")
       .Gauge({"kiwi_maxmemory_bytes",
-              "The option maxmemory; 0 if there is no limit. The label tells whether keys are "
+              "Value of maxmemory; 0 if there is no limit. The label shows whether keys are "
               "evicted at the limit."},
              memory.limit_bytes());
 }

@@ -116,7 +116,7 @@ class Session final : public net::Connection::Handler,
   std::string protocol_error_;
   bool parse_failed_ = false;
   bool in_flight_ = false;  // The batch is queued or executing.
-  bool paused_ = false;     // CLIENT PAUSE holds the batch back.
+  bool paused_ = false;     // CLIENT PAUSE has paused the batch.
   LoopState::WaitPosition pause_position_;
   scheduler::WaitId channel_wait_id_ =
       scheduler::kDidNotWait;  // Set if the pass found its queue full.

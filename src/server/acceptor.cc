@@ -290,8 +290,8 @@ config::Rows AcceptorRows(AcceptorOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
       Words("network.bind", &o.listener.bind, "127.0.0.1 -::1", kRedis | kMutable | kBasic,
-            "Addresses or host names to listen on. With a leading -, one that this machine lacks "
-            "is skipped. * means all addresses."),
+            "Addresses or host names to listen on. Prefix one with - to skip it if this machine "
+            "does not have it. * means all addresses."),
       Int("network.port", &o.listener.port, kFromField, 0, 65535, kRedis | kMutable | kBasic,
           "TCP port for clients; 0: no TCP."),
       Text("network.unixsocket", &o.listener.unix_socket, "", kRedis | kPath,
@@ -305,8 +305,8 @@ config::Rows AcceptorRows(AcceptorOptions& o) {
       Int("network.tcp-keepalive", &o.keepalive_s, "300", 0, kIntMax, kRedis | kMutable,
           "Seconds between TCP keepalive probes; 0: none."),
       Int("network.maxclients", &o.max_clients, "10000", 1, kUint32Max, kRedis | kMutable | kBasic,
-          "Maximum number of connected clients. Further ones get an error and are closed. Reduced "
-          "at start if 'ulimit -n' does not allow so many."),
+          "Maximum number of connected clients. Further connections get an error and are closed. "
+          "Reduced at startup if 'ulimit -n' is too low."),
       Bool("network.protected-mode", &o.protected_mode, kFromField, kRedis | kMutable,
            "While no password is set, accept only clients on this machine."),
       Bytes("network.read-chunk-bytes", &o.loop.read_chunk_bytes, kFromField, 4096, 64 * kMiB, 0,

@@ -398,7 +398,7 @@ void DebugHelp(Context& ctx) {
       "SET-DISABLE-DENY-SCRIPTS <0|1>",
       "    Allow or refuse commands in scripts that are not allowed there.",
       "SLOTMIGRATION <PAUSE COPYING|PAUSE FROZEN|RESUME>",
-      "    Hold the migrations from this shard in a phase, or let them go on.",
+      "    Hold the migrations from this shard in a phase, or let them continue.",
       "STRIPE-HOLDERS",
       "    Return the number of running HOLD-STRIPES.",
       "SLEEP <seconds>",

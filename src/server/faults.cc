@@ -456,15 +456,15 @@ constexpr CommandSpec kFaultCommands[] = {
          {.special = Special::kFault}),
     Spec("fault.inject", Inject, -2, kFaultFlags, kNoKeys,
          {"fault [amount] [FROM id] [TO id] [PROBABILITY p]", "7.0.0", "O(1)",
-          "Breaks links, disk, clocks or the server itself, for tests; answers the fault's id."},
+          "Breaks links, disk, clocks or the server itself, for tests. Returns the fault's id."},
          {.special = Special::kFault}),
     Spec("fault.list", FaultList, 1, kFaultFlags, kNoKeys,
-         {"", "7.0.0", "O(N) where N is the number of faults",
-          "Lists the injected faults that hold."},
+         {"", "7.0.0", "O(N) where N is the number of faults", "Lists the active injected faults."},
          {.special = Special::kFault}),
     Spec("fault.log", FaultLog, -1, kFaultFlags, kNoKeys,
          {"[count]", "7.0.0", "O(N) where N is the number of events",
-          "Answers the last events of fault injection: what was done, and what it met."},
+          "Returns the latest fault injection events: which faults were injected, and what they "
+          "affected."},
          {.special = Special::kFault}),
 };
 

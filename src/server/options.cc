@@ -288,7 +288,7 @@ Status CheckFolders(const Config& config) {
     if (const Status s = storage::CheckWritable(folder);
         !s.ok() && s.code() != StatusCode::kNoSpace) {
       return {StatusCode::kConfig, config.Where(option) + ": " + std::string(s.message()) +
-                                       "; allowed: a folder that this user may create or write to"};
+                                       "; use a folder that this user may create or write to"};
     }
     // Clients choose the names of backups, so they could overwrite the server's files in a shared folder.
     if (storage::IsSameFile(folder, BackupFolder(config))) {

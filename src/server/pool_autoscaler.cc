@@ -20,13 +20,13 @@ void ToGain(const config::Value& percent, double* gain) {
 void AddPoolSizeStats(const metrics::Value& wanted, const metrics::Value& alive,
                       const metrics::Value& min, const metrics::Value& max, uint64_t alive_ns,
                       const metrics::Rows& rows) {
-  rows.Gauge("threads", {"kiwi_runtime_threads", "Number of threads that the pool aims for."},
-             wanted);
+  rows.Gauge("threads", {"kiwi_runtime_threads", "Target number of threads of the pool."}, wanted);
   rows.Gauge("threads_alive", {"kiwi_runtime_threads_alive", "Running threads."}, alive);
-  rows.Gauge("threads_min", {"kiwi_runtime_threads_min", "Configured minimum of threads."}, min);
+  rows.Gauge("threads_min", {"kiwi_runtime_threads_min", "Configured minimum number of threads."},
+             min);
   rows.Gauge("threads_max",
              {"kiwi_runtime_threads_max",
-              "Configured maximum of threads, limited by the processor's cores."},
+              "Configured maximum number of threads, limited by the number of cores."},
              max);
   rows.Counter("thread_seconds",
                {"kiwi_runtime_thread_seconds_total", "Total lifetime of all threads of a pool."},
@@ -42,7 +42,7 @@ void AddGrowthStats(const scheduler::PoolScaler& pool, int64_t now_ms, const met
       totals.shrunk);
   rows.Counter("failed_growths",
                {"kiwi_runtime_failed_growths_total",
-                "Failed growths: reverted because throughput did not rise."},
+                "Times that a pool's growth was reverted because throughput did not rise."},
                totals.failed_growths);
   rows.Gauge("cooldown_ms",
              {"kiwi_runtime_growth_cooldown_seconds",
@@ -272,7 +272,7 @@ config::Rows AutoscalerRows(AutoscalerOptions& o) {
           "two shrinks."),
       Int("runtime.scaling.evaluate-after-ms", &o.scaler.network.evaluate_after_ms, kFromField, 50,
           60000, kMutable,
-          "Milliseconds after a growth until its effect on throughput is evaluated."),
+          "Milliseconds to wait after growing a pool before evaluating the effect on throughput."),
       Int("runtime.scaling.min-gain-percent", Via<ToGain>(&o.scaler.network.min_gain), "3", 0, 100,
           kMutable,
           "Revert a growth that raises throughput by less than this percentage, unless it lowers "
@@ -282,14 +282,15 @@ config::Rows AutoscalerRows(AutoscalerOptions& o) {
           "Milliseconds that a pool does not grow after a failed growth. Doubles with each further "
           "failure."),
       Int("runtime.scaling.cooldown-max-ms", &o.scaler.network.cooldown_max_ms, kFromField, 0,
-          36000000, kMutable, "Upper limit for that doubling, in milliseconds."),
+          36000000, kMutable, "Upper limit of the cooldown as it doubles, in milliseconds."),
       Int("runtime.scaling.network-increment", &o.scaler.network.grow_by, kFromField, 1, 64,
           kMutable, "Number of event loops added at a time."),
       Int("runtime.scaling.network-decrement", &o.scaler.network.shrink_by, kFromField, 1, 64,
           kMutable, "Number of event loops removed at a time."),
       Int("runtime.scaling.network-queue-high", &o.scaler.network_queue_high, kFromField, 1,
           kIntMax, kMutable,
-          "Grow the event loops when more parsed requests than this wait for room in the channel."),
+          "Grow the event loops when more parsed requests than this are waiting because the "
+          "channel is full."),
       Int("runtime.scaling.network-queue-low", &o.scaler.network_queue_low, kFromField, 0, kIntMax,
           kMutable,
           "Shrink the event loops when fewer parsed requests than this wait. Lower values keep "

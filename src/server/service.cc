@@ -180,20 +180,20 @@ config::Rows ServiceRows(ServiceOptions& o) {
            "Continue in the background once the server is ready, unless systemd supervises it. "
            "Without a logfile, the log is then discarded."),
       Enum("runtime.supervised", &o.supervised, "no", "no|upstart|systemd|auto", kRedis,
-           "Unless it is no, tell systemd when the server is ready and when it stops "
+           "With any value but no, notify systemd when the server is ready and when it stops "
            "(Type=notify), if NOTIFY_SOCKET is set."),
       Text("runtime.pidfile", &o.pid_file, "", kRedis | kPath,
            "File that holds the process id while the server runs; empty: none."),
       Text("network.unixsocketgroup", &o.socket_group, "", kRedis,
-           "Group that owns the unix socket; empty: that of the process."),
+           "Group that owns the unix socket; empty: the group of the process."),
       Enum("log.loglevel", &o.log_level, "notice",
            "trace|debug|verbose|info|notice|warn|warning|error|nothing", kRedis | kMutable | kBasic,
-           "Least important level that is logged."),
+           "Minimum level of the messages to log."),
       Words("log.levels", &o.module_log_levels, "", kMutable,
-            "Levels of single modules, which are the folders of src/, as in \"raft=debug "
-            "net=error\". The others have loglevel."),
+            "Log levels of individual modules, as in \"raft=debug "
+            "net=error\". Other modules use loglevel."),
       Enum("log.format", &o.log_format, "text", "text|json", kMutable,
-           "Format of log lines. json: one object a line, with time, level, module, event and "
+           "Format of log lines. json: one object per line, with time, level, module, event and "
            "fields."),
       Text("log.logfile", &o.log_file, "", kRedis | kBasic | kPath,
            "Log file, to which lines are appended; empty: standard error."),

@@ -162,14 +162,14 @@ void AddSettingsStats(Components& parts, metrics::Report& out) {
     rows.Field("warnings", Warnings(parts));
   const metrics::Rows rows(out, metrics::kPageRuntime);
   if (!rows) return;
-  rows.Gauge(
-      {"kiwi_acl_unapplied_users",
-       "Users in which this node's configuration has differed from the cluster since its start."},
-      parts.cluster_users.Unapplied().size());
+  rows.Gauge({"kiwi_acl_unapplied_users",
+              "Users whose definition in this node's configuration has differed from the cluster's "
+              "since the node started."},
+             parts.cluster_users.Unapplied().size());
   rows.If(parts.hooks.faults != nullptr)
       .Gauges({"kiwi_faults_active",
-               "Faults of FAULT.INJECT that are in effect on this node. The ends are node ids; 0: "
-               "any."},
+               "Faults of FAULT.INJECT that are in effect on this node. The labels for the two "
+               "ends of a link are node ids, or 0 for any node."},
               [&](metrics::Samples& samples) {
                 std::map<std::array<std::string, 3>, int> counts;
                 for (const ActiveFault& fault : parts.hooks.faults->List()) {

@@ -87,7 +87,7 @@ class LoadClient {
       for (int e = 0; e < n; ++e) {
         const size_t i = events[static_cast<size_t>(e)].data.u64;
         const ssize_t got = ::read(fds_[i], sink_.data(), sink_.size());
-        KIWI_CHECK(got > 0, "the server went away");
+        KIWI_CHECK(got > 0, "the server closed the connection");
         missing_[i] -= static_cast<size_t>(got);
         if (missing_[i] > 0) continue;
         --replies;

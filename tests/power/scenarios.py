@@ -523,7 +523,7 @@ class Votes(ThreeNodes):
 
 
 class Snapshot(ThreeNodes):
-    """A follower that was away installs a snapshot."""
+    """A follower that was down installs a snapshot."""
 
     def record(self):
         self.form()

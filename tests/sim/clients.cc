@@ -77,7 +77,7 @@ void Simulation::Write(Node& node, uint32_t client, uint64_t sequence) {
   const size_t op = history_.Begin(true, write.key, write.value, ++sequence_);
   node.writes[write.value] = {op, client, sequence};
   node.proposer->Propose(write);
-  // A new leader holds writes back, but the core must also cope with entries that come at once.
+  // A new leader pauses writes, but the core must also cope with entries that come at once.
   if (node.machine.applied_term != node.raw->term() &&
       node.raw->Propose(std::make_shared<const std::string>()).ok()) {
     return AfterStep(node);

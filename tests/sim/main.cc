@@ -108,8 +108,9 @@ int main(int argc, char** argv) {
   const bool has_floors = total.events >= 2000000;
   std::string text = total.Format(has_floors, &met);
   const auto& [skipped, consented, repaired, executed_poison] = poison_counts;
-  text += fmt::format("poison records: {} skipped, {} by consent, {} repairs, {} spoiled states\n",
-                      skipped, consented, repaired, executed_poison);
+  text += fmt::format(
+      "poison records: {} skipped, {} by consent, {} repairs, {} executed before the skip\n",
+      skipped, consented, repaired, executed_poison);
   if (has_floors && std::min({skipped, consented, repaired, executed_poison}) == 0) met = false;
   if (report) std::fputs(text.c_str(), stdout);
   std::printf(

@@ -141,7 +141,8 @@ class PoisonSimulation {
         node.to_skip.insert(*position);
         counts_.executed_poison += tracker.report().executed_poison;
         if (position->index <= node.state.applied && node.state.skipped.contains(*position))
-          throw Violation("poison: a node that has skipped a record takes its state for spoiled");
+          throw Violation(
+              "poison: a node that has skipped a record reports that it has executed it");
       }
       if (tracker.report().stuck.index == next.entry.index) tracker.SetRecord({.command = "set"});
       if (!tracker.may_apply()) return;
@@ -153,7 +154,7 @@ class PoisonSimulation {
     node.state.applied = next.entry.index;
     const auto position = raft::ReadPoisonSkip(next.entry);
     if (position && !node.state.skipped.contains(*position))
-      throw Violation("poison: a node serves the effect of a voided record");
+      throw Violation("poison: a node serves the effect of a skipped record");
   }
 
   // Returns false if the node fails in the record.
@@ -168,7 +169,7 @@ class PoisonSimulation {
     const bool killed_after = !fails && nature.percent != 0 && !healing_ && random_.OneIn(3);
     if (!fails) finished_.insert(position);
     if (!fails && proven_.contains(position))
-      throw Violation("poison: a node finishes a record that is voided without consent");
+      throw Violation("poison: a node finishes a record that is skipped without consent");
     if (!fails && !killed_after) return true;
     node.mark = node.tracker.rule().Failure(position, At(position.index).entry.term,
                                             /*certain=*/fails && !nature.silent);
@@ -284,7 +285,7 @@ class PoisonSimulation {
     if (leader.tracker.seen() != log_.size()) return;
     if (verdict.obstacle.empty()) {
       if (finished_.contains(hold.position))
-        throw Violation("poison: a finished record is voided without consent");
+        throw Violation("poison: a finished record is skipped without consent");
       proven_.insert(hold.position);
       ++counts_.skipped;
     } else {
@@ -297,7 +298,7 @@ class PoisonSimulation {
     Append(std::move(next));
   }
 
-  // Every voter is spoiled. A restart heals one whose checkpoint is older than the record.
+  // Every voter has executed the skipped record. A restart heals one whose checkpoint is older than the record.
   void Salvage() {
     const auto poison_on_disk = [this](raft::NodeId id) {
       const State& state = nodes_[id - 1].checkpoint;
@@ -320,7 +321,7 @@ class PoisonSimulation {
   PoisonCounts& counts_;
   uint64_t rarities_[kFaults] = {};
   bool healing_ = false;
-  // An operator has voided a record that the checkpoints of all voters contain.
+  // An operator has skipped a record that the checkpoints of all voters contain.
   bool lost_ = false;
   std::vector<Node> nodes_;
   raft::Membership membership_;
@@ -330,7 +331,7 @@ class PoisonSimulation {
   raft::Term term_ = 0;
   Node* leader_ = nullptr;
   std::set<RecordPosition> finished_;
-  std::set<RecordPosition> proven_;  // The records that are voided without consent.
+  std::set<RecordPosition> proven_;  // The records that are skipped without consent.
 };
 
 }  // namespace

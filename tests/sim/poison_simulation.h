@@ -13,7 +13,7 @@ struct PoisonCounts {
   uint64_t executed_poison = 0;
 };
 
-// Throws Violation if a finished record is voided without consent, if a node serves the effect of a voided record, or if the
+// Throws Violation if a finished record is skipped without consent, if a node serves the effect of a skipped record, or if the
 // healed cluster does not go on.
 void SimulatePoison(uint64_t seed, PoisonCounts* counts);
 

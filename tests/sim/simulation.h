@@ -188,7 +188,7 @@ class Simulation {
     uint64_t sequence = 0;
     EventKind kind = EventKind::kTick;
     uint32_t slot = 0;    // node, message, connection or client
-    uint32_t run_id = 0;  // of the node: events of an earlier one are void
+    uint32_t run_id = 0;  // of the node: events of an earlier one are ignored
     uint64_t arg = 0;
     bool operator<(const Event& other) const {
       return at != other.at ? at > other.at : sequence > other.sequence;

@@ -1,4 +1,4 @@
-"""Creates certificate authorities and certificates for tests."""
+"""Creates CAs and certificates for tests."""
 import atexit
 import dataclasses
 import datetime
@@ -20,7 +20,7 @@ SERVER, CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUT
 
 @dataclasses.dataclass(frozen=True)
 class Certificate:
-    """The files of a certificate, of its key, and of the authority that its holder trusts."""
+    """The files of a certificate, of its key, and of the CA that its holder trusts."""
 
     cert: pathlib.Path
     key: pathlib.Path
@@ -60,9 +60,9 @@ def _builder(name, key, days):
 
 
 class CA:
-    """A certificate authority that writes its files into `folder`. `file` is its own certificate.
+    """A CA that writes its files into `folder`. `file` is its own certificate.
 
-    With a `parent`, it is an intermediate authority.
+    With a `parent`, it is an intermediate CA.
     """
 
     def __init__(self, folder, name="ca", parent=None):
@@ -96,7 +96,7 @@ class CA:
 
 @functools.cache
 def shared_ca():
-    """Returns the authority that all tests of this process share."""
+    """Returns the CA that all tests of this process share."""
     folder = tempfile.mkdtemp(prefix="kiwi-certificates-")
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
     return CA(folder)

@@ -1,4 +1,4 @@
-"""A TCP relay: a second address for a server, which can go away."""
+"""A TCP relay: a second address for a server, which can become unreachable."""
 import contextlib
 import socket
 import threading

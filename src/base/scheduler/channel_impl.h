@@ -43,7 +43,7 @@ class TaskQueue {
     return depth(Affinity::kAny) > 0 && TryEnqueue({task, Affinity::kWorkerOnly}, Affinity::kAny);
   }
   // Lets a task wait for room, after TryPush has refused it. The caller must then call Admit,
-  // because a consumer may have made room meanwhile.
+  // because a consumer may have freed a slot meanwhile.
   WaitId Wait(Task* task, Affinity affinity) {
     WriterLock lock(mu_);
     task->OnWaitBegins();

@@ -110,8 +110,9 @@ config::Rows ClientRows(ClientOptions& o) {
             kMutable,
             "Stop executing commands of a connection while it has more unsent replies than this."),
       Enum("network.unknown-outcome", &o.reports_unknown, "close", "close|error", kMutable,
-           "What a client sees if this node cannot find out whether its write took effect. close: "
-           "the connection is closed, as by a crashed Redis; error: the reply is -UNKNOWN."),
+           "How to answer a client if this node cannot determine whether its write took effect. "
+           "close: "
+           "the connection is closed, as if Redis had crashed; error: the reply is -UNKNOWN."),
       Enum(
           "raft.read-consistency", &o.reads.level, "linearizable", "linearizable|bounded|any",
           kMutable,
@@ -125,8 +126,8 @@ config::Rows ClientRows(ClientOptions& o) {
            "Who may use DEBUG, which can stall the server. no: nobody; yes: every client; local: "
            "clients on this machine."),
       Row(OptionType::kLines, "network.rename-command", &o.renames, "", kRedis | kSecret,
-          "A command and the name under which clients of this node and their scripts call it, as "
-          "in 'CONFIG b840fc02'; the name \"\" disables the command. One line for each."),
+          "Renames a command for the clients of this node and their scripts, as in 'CONFIG "
+          "b840fc02'; the name \"\" disables the command. Use one line per command."),
   };
 }
 

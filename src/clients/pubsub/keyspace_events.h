@@ -84,7 +84,7 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
   keyspace::ChangeListener& next_;
   std::vector<commands::ChangedKey> changed_;  // Keys changed by the current command.
   // The messages that the current log record has published. They wait until it is applied completely, because it may
-  // still be skipped (voided). Keyspace events that follow them wait too, to keep the order.
+  // still be skipped as poison. Keyspace events that follow them wait too, to keep the order.
   std::vector<Staged> staged_;
   size_t staged_bytes_ = 0;
 };

@@ -128,7 +128,7 @@ uint64_t Pubsub::Publish(SubscriptionKind kind, std::string_view channel,
   if (holdback_.empty()) {
     here = Deliver(kind, channel, message);
   } else {
-    // Queue the message, because one from this connection's last script may still be held back.
+    // Queue the message, because one from this connection's last script may still be in the holdback queue.
     here = channels_.Receivers(kind, channel);
     holdback_.PushDirect({kind, channel, message}, last_logged_.load(std::memory_order_relaxed));
   }

@@ -287,7 +287,7 @@ config::Rows TrackingRows(size_t& max_keys) {
   return {
       Int("network.tracking-table-max-keys", &max_keys, "1000000", 0, kUnbounded, kRedis | kMutable,
           "Maximum number of keys that the server remembers for CLIENT TRACKING; 0: no limit. "
-          "Clients are told that a key has changed when it is forgotten."),
+          "When the server drops a key from the table, it sends an invalidation for it."),
   };
 }
 

@@ -338,16 +338,14 @@ void ReplicationFeed::EndEntry() {
 config::Rows FeedRows(FeedOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
-      Bytes(
-          "network.repl-backlog-size", &o.backlog_bytes, "1mb", 1, kUnbounded, kRedis | kMutable,
-          "Keep so much of what clients that replicate from this node have received, for those "
-          "whose connection breaks; at least 16 KB. One that has missed more gets all data again."),
+      Bytes("network.repl-backlog-size", &o.backlog_bytes, "1mb", 1, kUnbounded, kRedis | kMutable,
+            "Size of the replication backlog, which lets a Redis replica of this node resume after "
+            "a disconnect; at least 16 KB. A replica that has missed more needs a full resync."),
       Int("network.repl-backlog-ttl", &o.backlog_ttl_s, "3600", 0, kUnbounded, kRedis | kMutable,
-          "Free this memory when no client has replicated from this node for so many seconds; 0: "
-          "never. It is freed earlier if all of them have missed more than it holds."),
+          "Free the replication backlog after this many seconds without a replica; 0: never. It is "
+          "freed earlier if every replica has missed more than it holds."),
       Int("network.repl-ping-replica-period", &o.ping_period_s, "10", 1, kIntMax, kRedis | kMutable,
-          "Send PING to clients that replicate from this node after so many seconds without a "
-          "change.",
+          "Send PING to the Redis replicas of this node after this many seconds without a write.",
           "repl-ping-slave-period"),
   };
 }

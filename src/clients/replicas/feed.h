@@ -2,8 +2,7 @@
 // it: a redis-server, redis-cli --replica, or a tool that follows changes.
 //
 // A new replica first gets an RDB file made from a checkpoint (clients/replicas/data_file.h), and then
-// every later change. It joins the feed before that checkpoint begins. The feed holds its changes
-// back until the file is ready, and then drops those that the file already contains. A replica that
+// every later change. It joins the feed before that checkpoint begins. The feed buffers its changes until the file is ready, and then drops those that the file already contains. A replica that
 // reconnects resumes at its offset if the backlog still has the bytes that it missed.
 #pragma once
 
@@ -245,7 +244,7 @@ class ReplicaClient {
 
   ReplicaOptions& options() { return options_; }
   bool follows() const { return follows_; }
-  // Makes the client a replica. The feed holds its changes back until Start.
+  // Makes the client a replica. The feed buffers its changes until Start.
   void Follow() {
     if (follows_) return;
     Begin();

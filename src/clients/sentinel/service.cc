@@ -314,14 +314,14 @@ config::Rows SentinelRows(SentinelOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
       Int("network.sentinel-port", &o.port, "0", 0, 65535, kBasic,
-          "TCP port that acts as a Redis Sentinel and serves no data, usually 26379; 0: none. It "
-          "must have the same distance from the announced client port on all nodes."),
+          "TCP port that acts as a Redis Sentinel and serves no data, usually 26379; 0: none. Its "
+          "offset from the announced client port must be the same on all nodes."),
       Int("network.sentinel-tls-port", &o.tls_port, "0", 0, 65535, 0,
-          "TCP port that acts as a Redis Sentinel for clients that use TLS; 0: none. It must have "
-          "the same distance from the announced TLS port on all nodes."),
+          "TCP port that acts as a Redis Sentinel for clients that use TLS; 0: none. Its offset "
+          "from the announced TLS port must be the same on all nodes."),
       Text("network.sentinel-password", &o.password, "", kSecret,
-           "Password of the Sentinel port, at most 1024 bytes; empty: none. The passwords and "
-           "users of the data do not apply there."),
+           "Password of the Sentinel port, at most 1024 bytes; empty: none. requirepass and ACL "
+           "users do not apply to that port."),
       Text("network.sentinel-master-name", &o.master_name, "mymaster", 0,
            "Name of this cluster for clients in Sentinel mode."),
   };

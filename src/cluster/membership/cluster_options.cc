@@ -128,7 +128,7 @@ std::optional<Conflict> FindPatternConflict(const MemberOptions& o) {
   }
   if (o.port == 0) {
     return Conflict{"raft.port", "raft.host-pattern needs it, so that the other nodes can connect",
-                    "1 to 65535", kPattern};
+                    "a port from 1 to 65535", kPattern};
   }
   if (o.voters_max != 0 && o.voters_max < 3) {
     return Conflict{"raft.replication-factor",
@@ -163,7 +163,7 @@ std::optional<Conflict> FindMembersConflict(const MemberOptions& o) {
   }
   if (members->empty() || o.port != 0) return std::nullopt;
   return Conflict{"raft.port", "raft.initial-members needs it, so that the other nodes can connect",
-                  "1 to 65535", kMembers};
+                  "a port from 1 to 65535", kMembers};
 }
 
 std::optional<Conflict> FindJoinConflict(const MemberOptions& o) {
@@ -181,7 +181,7 @@ std::optional<Conflict> FindJoinConflict(const MemberOptions& o) {
     return Conflict{"raft.bootstrap", "a node with raft.join founds no cluster", "no", kJoin};
   if (o.port != 0) return std::nullopt;
   return Conflict{"raft.port", "raft.join needs it, so that the other members can connect",
-                  "1 to 65535", kJoin};
+                  "a port from 1 to 65535", kJoin};
 }
 
 // Demands a long raft.secret if other machines can reach the Raft port. One recorded handshake lets an attacker guess a
@@ -309,12 +309,12 @@ config::Rows MemberRows(MemberOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
       Int("raft.node-id", &o.id, "1", 1, kUnbounded, kBasic,
-          "Number of this node in its cluster, above 0. Never give it to another node later."),
+          "ID of this node in its cluster, greater than 0. Never reuse it for another node."),
       Text("raft.bind", &o.bind, "127.0.0.1", kBasic,
            "Address that the other nodes of the cluster connect to. An address that other machines "
            "can reach needs a secret."),
       Int("raft.port", &o.port, "0", 0, 65535, kBasic,
-          "TCP port for the other nodes of the cluster; 0: this node stays alone."),
+          "TCP port for the other nodes of the cluster; 0: run as a single node."),
       Words("raft.secret", &o.secrets, "", kSecret | kBasic,
             "Shared secret by which the nodes of a cluster recognise each other. Use the same "
             "random value on all nodes (openssl rand -hex 32); it needs 32 characters if other "
@@ -345,14 +345,15 @@ config::Rows MemberRows(MemberOptions& o) {
            "every second. The leader admits no node with this number or a higher one, and removes "
            "such members once they have stopped."),
       Int("raft.feature-level-max", &o.feature_level_max, "0", 0, kUnbounded, 0,
-          "This node acts as a build that supports only this feature level, so that the cluster "
-          "can return to the older version after an upgrade. 0: the level of this build."),
+          "Highest feature level that this node offers. Set it during an upgrade so that you can "
+          "still roll back to the older version. 0: the level of this build."),
       Int("raft.replication-factor", &o.voters_max, "0", 0, 1000, 0,
           "Number of nodes that vote; 0: all. Every node has all data. Nodes beyond this number "
           "stay learners, and replace voters that are removed."),
       Text("raft.announce-host", &o.announce_host, "", kBasic,
-           "Host under which other nodes reach this node; empty: raft.bind, or the name by which "
-           "the cluster knows it. Clients get it too, unless a cluster-announce option names a "
+           "Host at which other nodes reach this node; empty: raft.bind, or the name by which "
+           "the cluster knows it. It is also announced to clients, unless a cluster-announce "
+           "option names a "
            "host."),
       Int("raft.announce-raft-port", &o.announce_port, "0", 0, 65535, 0,
           "Port at which other nodes reach this node; 0: raft.port."),
@@ -364,8 +365,10 @@ config::Rows MemberRows(MemberOptions& o) {
            "raft.announce-host."),
       Text("network.cluster-announce-hostname", &o.announce.hostname, "", kRedis,
            "Host name at which clients reach this node."),
-      Enum("network.cluster-preferred-endpoint-type", &o.announce.prefers_hostname, "ip",
-           "ip|hostname", kRedis, "The address that clients get if this node announces both."),
+      Enum(
+          "network.cluster-preferred-endpoint-type", &o.announce.prefers_hostname, "ip",
+          "ip|hostname", kRedis,
+          "Whether clients are given the IP address or the host name if this node announces both."),
       Int("network.cluster-announce-port", &o.announce.port, "0", 0, 65535, kRedis,
           "Port at which clients reach this node; 0: port."),
       Int("network.cluster-announce-tls-port", &o.announce.tls_port, "0", 0, 65535, kRedis,
@@ -384,9 +387,9 @@ config::Rows MemberRows(MemberOptions& o) {
       Bytes("raft.snapshot-bytes-per-second", &o.snapshot_bytes_per_second, "64mb", 0, kUnbounded,
             kMutable, "Maximum rate at which snapshots are sent to other nodes; 0: no limit."),
       Int("raft.checksum-interval-ms", &o.checksum_interval_ms, "1000", 0, 3'600'000, kMutable,
-          "While this node leads, it logs its checksum this long after a write, and all nodes "
-          "compare it with their own. 0: it logs none, and nodes compare only while nobody "
-          "writes."),
+          "Milliseconds after a write until the leader adds its checksum to the Raft log, so that "
+          "all nodes compare it with their own. 0: never; nodes then compare checksums only while "
+          "there are no writes."),
       Bool("raft.auto-repair-divergence", &o.auto_repair, "no", kMutable,
            "yes: when this node finds that its data differ from those of a majority, it replaces "
            "them with the leader's. no: it refuses clients until it receives RAFT.DIVERGENCE "

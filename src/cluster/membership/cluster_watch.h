@@ -22,7 +22,7 @@
 namespace kiwi::membership {
 
 // Lets this node accept or refuse clients (request::ClientGate), announces new leaders, and enforces
-// min-replicas-to-write. It also gives away the leadership of a shard that this node cannot serve.
+// min-replicas-to-write. It also hands over the leadership of a shard that this node cannot serve.
 //
 // The first net loop calls Tick. One thread at a time calls UpdateGate. Any thread may call
 // SetMinReplicas.
@@ -46,7 +46,7 @@ class ClusterWatch {
 
  private:
   void CountReplicas() KIWI_REQUIRES(replicas_mu_);
-  // Transfers the leadership away, because a shard's node without cluster-enabled can vote but cannot serve clients.
+  // Hands over the leadership, because a shard's node without cluster-enabled can vote but cannot serve clients.
   void HandOverShard();
   // Publishes +switch-master to this node's clients only, because every node does so for its own.
   void AnnounceLeader(const LeaderChange& change);

@@ -262,7 +262,8 @@ constexpr CommandSpec kNodeSubcommands[] = {
         {.for_recovery = true}),
     Help("7.0.0"),
     Spec("promote", NodePromote, -3, kWithData | kLoading, kNoKeys,
-         {"id [FORCE]", "7.0.0", kReplicated, "Lets a learner vote."}, {.audited = {2, 2, 1}}),
+         {"id [FORCE]", "7.0.0", kReplicated, "Promotes a learner to a voter."},
+         {.audited = {2, 2, 1}}),
     Spec("remove", NodeRemove, -3, kWithData | kLoading, kNoKeys,
          {"id [FORCE]", "7.0.0", kReplicated, "Removes a node from the cluster permanently."},
          {.audited = {2, 2, 1}}),
@@ -279,8 +280,8 @@ constexpr CommandSpec kRaftCommands[] = {
     Container("raft.node", kNodeSubcommands, "7.0.0", "Changes the members of the cluster."),
     Spec("raft.status", RaftStatus, -1, kAtOnce, kNoKeys,
          {"[TEXT | HISTORY]", "7.0.0", "O(N) where N is the number of members",
-          "Answers role, term, leader, members and the positions of the log, with TEXT as lines "
-          "for people; with HISTORY, the last while of key figures."},
+          "Returns the role, term, leader, members and log positions. TEXT formats them for people "
+          "to read. HISTORY returns recent samples of key metrics."},
          {.tips = "nondeterministic_output"}),
     Spec("raft.trace", Trace, 2, kAtOnce, kNoKeys,
          {"trace-id", "7.0.0", "O(N) where N is the number of lines kept, at most 8192",
@@ -288,13 +289,15 @@ constexpr CommandSpec kRaftCommands[] = {
          {.tips = "nondeterministic_output"}),
     Spec("raft.transfer_leader", TransferLeader, -1, kWithData | kLoading, kNoKeys,
          {"[id]", "7.0.0", kReplicated,
-          "Hands the leadership to another voter; answers once that has happened."},
+          "Transfers leadership to another voter. Replies once the transfer is complete."},
          {.audited = {1, 1, 1}}),
     Spec("raft.unban", Unban, 2, kWithData, kNoKeys,
-         {"index:record", "7.0.0", kReplicated, "Allows the call of a voided record again."}),
+         {"index:record", "7.0.0", kReplicated,
+          "Lifts the ban on the call of a skipped poison record."}),
     Spec("raft.skip_poison", SkipPoison, 2, kWithData | kLoading, kNoKeys,
          {"index:record", "7.0.0", kReplicated,
-          "Skips the record at which this leader is stuck, although a node may have finished it."},
+          "Skips the poison record at which this leader is stuck, even if another node has "
+          "executed it."},
          {.for_recovery = true}),
 };
 

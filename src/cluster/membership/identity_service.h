@@ -114,7 +114,7 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   // The disk has an identity::JoinToken, which makes the node a member at its restart.
   std::atomic<bool> restarting_{false};
 
-  // Held from a request for a ticket until the ticket is taken, because a second admission would void the first.
+  // Held from a request for a ticket until the ticket is taken, because a second admission would invalidate the first.
   Mutex ask_mu_;
   Mutex disk_mu_;  // Serialises the changes of the identity file and of the staged file.
   mutable Mutex mu_;

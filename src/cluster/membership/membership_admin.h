@@ -75,7 +75,7 @@ class MembershipAdmin {
   Status SetAddress(uint64_t id, const Address& raft);
   // Serves an encoded identity::Request on a node without a raft port.
   Result<std::string> Call(std::string_view request);
-  // Skips (voids) the log record at `position`, given as INDEX:RECORD, which this leader is unable to apply.
+  // Skips the poison record at `position`, given as INDEX:RECORD, which this leader is unable to apply.
   Status SkipPoison(std::string_view position);
 
  private:

@@ -185,7 +185,7 @@ config::Rows ShardRows(ShardOptions& o) {
            "Name of the machine that this node runs on; empty: its host name. The balancer spreads "
            "replicas and leaders over machines, and replicas over each node's availability-zone."),
       Int("shard.replace-after-ms", &o.policy.dead_ms, kFromField, 1000, 2592000000, kMutable,
-          "Milliseconds for which a member must be dead before the balancer replaces it by a "
+          "Milliseconds for which a member must be dead before the balancer replaces it with a "
           "spare. Only the value on the first shard's leader counts."),
       Int("shard.ill-after-ms", &o.policy.ill_ms, kFromField, 100, 86400000, kMutable,
           "Milliseconds for which a leader's health score must be below 50 before the balancer "
@@ -286,7 +286,7 @@ void AddOwnShardStats(const ShardFigures& figures, const metrics::Rows& unlabell
              known.summaries.size());
   rows.Gauge("failed_shards",
              {"kiwi_shard_failed_shards",
-              "Shards of whose leader this node has had no news for some seconds."},
+              "Shards whose leader this node has not heard from for several seconds."},
              std::ranges::count(known.summaries, false, &ShardSummary::ok));
   rows.Gauges({"kiwi_shard_failed", "Always 1 for each shard that counts as failed on this node."},
               [&](metrics::Samples& samples) {

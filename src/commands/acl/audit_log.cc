@@ -459,10 +459,11 @@ config::Rows AuditRows(AuditOptions& o) {
               "hyperloglog|geo|stream|pubsub|fast|slow|blocking|connection|transaction|scripting",
               0, "ACL categories whose commands the audit log records."),
       Bool("log.audit-keys", &o.keys, kFromField, 0,
-           "Name keys and channels in the audit log. Turn it off if these names are secrets."),
+           "Include the names of keys and channels in the audit log. Turn this off if the names "
+           "are sensitive."),
       Bytes("log.audit-queue-bytes", &o.queue_bytes, "16mb", 64 * kKiB, 1024 * kMiB, 0,
-            "Memory for audit lines that wait for a slow or full disk. Further lines are lost and "
-            "counted."),
+            "Memory for audit lines that wait for a slow or full disk. When it is full, further "
+            "lines are dropped and counted."),
   };
 }
 
@@ -472,8 +473,8 @@ void AuditLog::AddStats(metrics::Report& out) const {
   const AuditStats totals = stats();
   rows.Counter({"kiwi_audit_lines_total", "Lines written to the audit log."}, totals.written_lines);
   rows.Counters({"kiwi_audit_lost_lines_total",
-                 "Audit lines that were dropped: overflow, the queue was full; rate, clients "
-                 "without a login caused too many."},
+                 "Audit lines that were dropped, by reason: overflow (the queue was full) or rate "
+                 "(unauthenticated clients caused too many)."},
                 [&](metrics::Samples& samples) {
                   samples.Add({{"reason", "overflow"}}, totals.lost_by_overflow);
                   samples.Add({{"reason", "rate"}}, totals.lost_by_rate);

@@ -109,7 +109,7 @@ class AuditLog {
   // Records a recovery request: one that reads, replaces or bars access to this node's data,
   // authorized by the raft secret.
   void AddRecovery(std::string_view request);
-  // Records that this node has skipped a log record that an operator has voided.
+  // Records that this node has skipped a poison record.
   void AddPoisonSkip(std::string_view position, std::string_view command);
 
  private:

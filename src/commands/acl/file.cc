@@ -183,13 +183,16 @@ config::Rows UserRows(UserOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
       Text("network.requirepass", &o.password, "", kRedis | kMutable | kSecret | kShown | kBasic,
-           "Password of the user \"default\", whom clients are unless AUTH or HELLO names another; "
+           "Password of the user \"default\", which clients use unless AUTH or HELLO names another "
+           "user; "
            "empty: none. Equal on all nodes."),
       Row(OptionType::kLines, "network.user", &o.lines, "", kRedis | kSecret,
-          "An ACL user, as \"alice on >password ~cached:* +@read\". One line for each. Equal on "
+          "An ACL user, as \"alice on >password ~cached:* +@read\". Use one line per user. Equal "
+          "on "
           "all nodes."),
       Text("network.aclfile", &o.file, "", kRedis | kBasic | kPath | kReread,
-           "File with ACL users, for ACL LOAD and ACL SAVE; instead of user lines. Empty: none."),
+           "File with ACL users, used by ACL LOAD and ACL SAVE. Cannot be combined with user "
+           "lines. Empty: none."),
       Enum("network.acl-pubsub-default", Via<ToAllChannels>(&o.context.all_channels),
            "resetchannels", "allchannels|resetchannels", kRedis | kMutable,
            "Channels that a new ACL user may use."),

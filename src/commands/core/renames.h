@@ -33,11 +33,11 @@ class Renames {
   std::string_view encoded() const { return encoded_; }
 
   // Maps `name`, as a client sends it in any letter case, to the command's original name. Returns `name` itself if no
-  // rename affects it, and nullopt if the name was renamed away or disabled.
+  // rename affects it, and nullopt if the name was replaced by another or disabled.
   std::optional<std::string_view> Resolve(std::string_view name) const;
 
   // Works like CommandTable::Find, and puts the original name into `args` if it finds a command.
-  // Also translates the command inside ONCE, whose name becomes empty if it was renamed away.
+  // Also translates the command inside ONCE, whose name becomes empty if rename-command has replaced it.
   const Command* Translate(std::span<std::string_view> args) const;
 
  private:

@@ -213,10 +213,11 @@ Status Sentinels::VisitAll(const Visitor& visit) {
   }
   for (const auto& [name, count] : unreachable) {
     if (count < quorums[name]) continue;
-    KeepFirstError(&first, {StatusCode::kUnavailable,
-                            std::to_string(count) + " Sentinels of " + name +
-                                " are away, which is a quorum; start them, or run SENTINEL RESET " +
-                                "on the others if they are gone for good"});
+    KeepFirstError(&first,
+                   {StatusCode::kUnavailable,
+                    std::to_string(count) + " Sentinels of " + name +
+                        " are unreachable, which is a quorum; start them, or run SENTINEL RESET " +
+                        "on the others if they are gone for good"});
   }
   return first;
 }
@@ -236,7 +237,7 @@ Status Sentinels::Check(const std::string& run_id, const std::set<std::string>& 
       const bool is_import = replica["port"].text == "0";
       if (is_import || fenced.contains(replica["runid"].text)) continue;
       report_->Warn("the replica " + AddressOfEntry(replica).ToString() +
-                    " is away and cannot be paused; keep it stopped");
+                    " is unreachable and cannot be paused; keep it stopped");
     }
     if (delayed) {
       if (DownAfterMs(master) > kFailoverDelayMs) return {};

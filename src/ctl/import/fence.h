@@ -66,7 +66,7 @@ class Sentinels {
   // Adds the other Sentinels that this one knows, and its other names for the master.
   Status AddPeers(const Sentinel& sentinel, client::Client* client, const client::Value& master);
   Status Visit(const Sentinel& sentinel, const Visitor& visit) const;
-  // Visits the known Sentinels and their peers. Warns of those that are away, and fails if they reach the
+  // Visits the known Sentinels and their peers. Warns of those that are unreachable, and fails if they reach the
   // quorum, because they could start a failover when they return. Tries all, and returns the first error.
   Status VisitAll(const Visitor& visit);
 

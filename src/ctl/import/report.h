@@ -42,7 +42,7 @@ class ImportReport {
 // change Kiwi or the cluster's state files. I/O errors are warnings.
 Status LockCluster(const std::string& cluster_id, storage::Descriptor* lock, ImportReport* report);
 
-// Keeps this user's --unpause away from servers that a running import pauses. Locks last as long as the object, of
+// Prevents this user's --unpause from affecting servers that a running import pauses. Locks last as long as the object, of
 // which a process may have only one. I/O errors are warnings. Not thread-safe.
 class ServerLocks {
  public:

@@ -483,7 +483,7 @@ Status ServerImport::Run() {
     return status;
   }
   Report({{"cutover", true}});
-  PrintEvent("The source holds back writes for 24 hours: clients can move to Kiwi",
+  PrintEvent("Writes on the source are paused for 24 hours: clients can move to Kiwi",
              {{"event", "clients_can_move"}});
   return CutoverWatch(&source_, &feeds_, users_.get(), &*fence_, report_, clock_)
       .Run(!options_.no_watch, signals_->stop);
@@ -718,7 +718,8 @@ Status ServerImport::OpenFeed(SourceServer* server) {
     if (++scan_feeds_ == 1) {
       PrintNote("the source refuses PSYNC, so the import scans its keys: " + refusal);
       report_->Warn(
-          "a scan is no snapshot. While the source takes writes, Kiwi can lack keys and hold parts "
+          "a scan is not a point-in-time copy. While the source takes writes, Kiwi can lack keys "
+          "and hold parts "
           "of transactions; only the end of --cutover or --follow makes the copy exact");
     }
     feed = MakeScanFeed(context, SourceReads());
@@ -806,7 +807,7 @@ Status ServerImport::Pause() {
   KIWI_RETURN_IF_ERROR(CheckNotStopped());
   paused_ = true;  // A failed Hold may have paused some servers.
   KIWI_RETURN_IF_ERROR(CannotFence(fence_->Hold()));
-  PrintNote("the source holds back writes now");
+  PrintNote("writes on the source are paused");
   KIWI_RETURN_IF_ERROR(CatchUpFully());
   // A Kiwi source still commits the writes that it accepted before the pause, so wait until they stop arriving.
   // CheckNoWrites notices any that come after this loop.

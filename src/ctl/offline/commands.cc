@@ -540,7 +540,7 @@ class Rebuild {
   void SkipPoison(raft::RecordPosition position) {
     applier_.SkipPoison(position);
     if (position.index <= meta_.index)
-      PrintWarning("the checkpoint contains the voided record " + position.ToString());
+      PrintWarning("the checkpoint contains the skipped poison record " + position.ToString());
   }
 
   void RecordLeftOut() {

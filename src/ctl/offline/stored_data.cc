@@ -33,7 +33,7 @@ namespace kiwi::ctl {
 
 namespace {
 
-constexpr char kNoScratchSpace[] = "no room for temporary files (set TMPDIR to another directory)";
+constexpr char kNoScratchSpace[] = "no space for temporary files (set TMPDIR to another directory)";
 
 }  // namespace
 

@@ -346,7 +346,7 @@ void AdviseOnMembers(const Group& group, const ClusterClientOptions& options) {
   }
 }
 
-// Returns an error that says how to void the record at which the leader is stuck, if there is one.
+// Returns an error that says how to skip the poison record at which the leader is stuck, if there is one.
 Status CheckNotStuck(ClusterClientOptions options) {
   options.timeout_ms = std::min(options.timeout_ms, kPatienceMs);
   const Result<Value> status = ClusterClient(options, &SystemClock()).Status(/*any=*/true);
@@ -355,10 +355,10 @@ Status CheckNotStuck(ClusterClientOptions options) {
   return RefuseRecovery(fmt::format(
       "{}\n"
       "If a node has finished the record, its client may have got an answer.\n"
-      "Voiding it then undoes an acknowledged write, and later commands may give other\n"
+      "Skipping it then undoes an acknowledged write, and later commands may give other\n"
       "results than their clients saw.\n"
       "docs/guides/poison.md lists safer ways, such as starting the members that are down.\n"
-      "To void the record: {} recover --skip-poison {}",
+      "To skip the record: {} recover --skip-poison {}",
       WriteFault(*status), CtlCommand(options, options.nodes), (*status)["stuck_at"].text));
 }
 

@@ -22,7 +22,7 @@ struct KeyPair {
 struct ContextOptions {
   KeyPair server = {};  // required to accept connections
   KeyPair client = {};  // for outgoing connections; defaults to `server`
-  // Trusted authorities. If both are empty, outgoing connections trust those of the system.
+  // Trusted CAs. If both are empty, outgoing connections trust those of the system.
   std::string ca_cert_file = {};
   std::string ca_cert_dir = {};
   bool verify_server = true;  // For tests only: false lets anyone pose as the server.

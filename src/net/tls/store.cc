@@ -85,7 +85,7 @@ void Store::AddStats(int64_t now_s, metrics::Report& out) const {
       context != nullptr ? context->expiries() : std::vector<Expiry>();
   rows.Gauges(
       {"kiwi_tls_certificate_expiry_time_seconds",
-       "Time at which the server, client or ca certificate in use expires, in seconds since 1970."},
+       "Time at which the server, client or CA certificate in use expires, in seconds since 1970."},
       [&](metrics::Samples& samples) {
         for (const Expiry& expiry : expiries)
           samples.Add({{"certificate", expiry.certificate}}, expiry.unix_s);
@@ -107,7 +107,7 @@ config::Rows StoreRows(StoreOptions& o) {
       Text("tls.tls-cert-file", &o.context.server.cert_file, "",
            kRedis | kMutable | kBasic | kPath | kReread,
            "PEM file with this node's certificate, followed by its intermediate certificates. The "
-           "server loads all TLS files again when they change, and on SIGHUP."),
+           "server reloads all TLS files when they change, and on SIGHUP."),
       Text("tls.tls-key-file", &o.context.server.key_file, "",
            kRedis | kMutable | kBasic | kPath | kReread,
            "PEM file with the private key of tls-cert-file."),
@@ -115,7 +115,7 @@ config::Rows StoreRows(StoreOptions& o) {
            "Password of tls-key-file, if it is encrypted. CONFIG GET never shows it."),
       Text("tls.tls-client-cert-file", &o.context.client.cert_file, "",
            kRedis | kMutable | kPath | kReread,
-           "Certificate that this node shows when it connects to other nodes, and for MIGRATE; "
+           "Certificate that this node presents when it connects to other nodes, and for MIGRATE; "
            "empty: tls-cert-file."),
       Text("tls.tls-client-key-file", &o.context.client.key_file, "",
            kRedis | kMutable | kPath | kReread,
@@ -125,13 +125,14 @@ config::Rows StoreRows(StoreOptions& o) {
            "Password of tls-client-key-file, if it is encrypted. CONFIG GET never shows it."),
       Text("tls.tls-ca-cert-file", &o.context.ca_cert_file, "",
            kRedis | kMutable | kBasic | kPath | kReread,
-           "PEM file with the authorities that issue the certificates of clients and nodes."),
+           "PEM file with the CA certificates used to verify clients and other nodes."),
       Text("tls.tls-ca-cert-dir", &o.context.ca_cert_dir, "", kRedis | kMutable | kPath,
-           "Folder with authorities like those of tls-ca-cert-file, prepared with openssl rehash."),
+           "Directory of CA certificates, prepared with openssl rehash. Used like "
+           "tls-ca-cert-file."),
       Enum("tls.tls-auth-clients", Via<ToClientAuth>(&o.policy.auth_clients), "yes",
            "yes|no|optional", kRedis | kMutable,
-           "Whether clients must show a certificate. optional: a certificate must be valid if it "
-           "is shown. Other nodes must always show one."),
+           "Whether clients must present a certificate. optional: a certificate is verified only "
+           "if the client presents one. Other nodes must always present one."),
       Enum("tls.tls-auth-clients-user", &o.policy.user_field, kFromField, "off|CN|URI",
            kRedis | kMutable,
            "Log a client in as the user that its certificate names: by its common name, or by the "
@@ -145,8 +146,9 @@ config::Rows StoreRows(StoreOptions& o) {
            "Accept other nodes both with and without TLS, while you change tls-cluster node by "
            "node."),
       Words("tls.node-names", &o.policy.node_names, "", kMutable,
-            "Names or addresses that mark a certificate as a node's; .example.com stands for all "
-            "names below it. Empty: any certificate of the authority, if its holder knows "
+            "Names or addresses that identify a certificate as belonging to a node; .example.com "
+            "matches all its subdomains. Empty: any certificate issued by the CA, if its holder "
+            "knows "
             "raft.secret."),
       Text("tls.tls-protocols", &o.context.protocols, "", kRedis | kMutable,
            "Allowed versions: TLSv1.2, TLSv1.3, or both; empty: both."),

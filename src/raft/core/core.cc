@@ -267,7 +267,7 @@ bool Core::QuorumRecentlyActive() {
   return active;
 }
 
-// Queues a message. One that depends on this node's term, vote or log is held back until that state is durable.
+// Queues a message. One that depends on this node's term, vote or log is delayed until that state is durable.
 void Core::Send(Message message) {
   message.from = id();
   if (message.term == 0) message.term = term_;

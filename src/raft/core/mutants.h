@@ -53,7 +53,7 @@
   X(kInflightNeverFreed, "the window is never freed")                                             \
   X(kNoCheckQuorum, "a leader without a quorum stays")                                            \
   X(kPreVoteBumpsTerm, "a pre-vote raises the term")                                              \
-  X(kUncommittedNeverFreed, "a commit makes no room for proposals")                               \
+  X(kUncommittedNeverFreed, "a commit frees no space for proposals")                              \
   X(kPromotionForgetsProgress, "a learner that is promoted is tracked anew")                      \
   X(kProposeDuringTransfer, "a proposal is accepted during a transfer")                           \
   X(kNewLogKeepsProgress, "a member's new log is taken for what its old one acknowledged")        \
@@ -88,8 +88,8 @@
   X(kPoisonSkipIgnoresLeftDisks, "a disk that has left since the record is forgotten")            \
   X(kPoisonSkipWithoutProof, "being stuck counts as proof")                                       \
   X(kRemovedNodeApplies, "a removed node finishes later records")                                 \
-  X(kFinishedIgnoresPoisonSkip, "a node that has finished a voided record goes on")               \
-  X(kCheckpointBeforePoisonSkip, "a checkpoint ends between a record and its void")
+  X(kFinishedIgnoresPoisonSkip, "a node continues after executing a skipped record")              \
+  X(kCheckpointBeforePoisonSkip, "a checkpoint ends between a record and its skip entry")
 
 #ifdef KIWI_MUTANTS
 #include <cstdint>

@@ -126,7 +126,7 @@ bool ApplyScheduler::ApplyOne(const Committed& committed, MayBlock may_block) {
       !ApplyCommands(committed, may_block)) {
     return false;
   }
-  // This entry voids a poison record. Request a checkpoint, or every restart would have to scan the log ahead for it.
+  // This entry skips a poison record. Request a checkpoint, or every restart would have to scan the log ahead for it.
   if (entry.index == tracker_.poison_skip_index()) (void)parts_.checkpoints->Request();
   parts_.applied->SetPosition(entry.term, entry.index);
   parts_.proposer->OnApplied(entry.term);

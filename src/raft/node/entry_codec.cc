@@ -36,6 +36,7 @@ bool ReadTraces(std::string_view* in, std::vector<EntryTrace>* traces) {
   });
 }
 
+// The command's name, _void, is stored in logs and so cannot change.
 std::string EncodePoisonSkip(std::string_view position) {
   const std::string_view args[] = {"_void", position};
   std::string data;
@@ -64,7 +65,7 @@ Payload MakePoisonSkip(RecordPosition position) {
   return std::make_shared<const std::string>(EncodePoisonSkip(position.ToString()));
 }
 
-// Runs for every entry, so it recognises a void entry by its fixed prefix instead of decoding it.
+// Runs for every entry, so it recognises a skip entry by its fixed prefix instead of decoding it.
 std::optional<RecordPosition> ReadPoisonSkip(const Entry& entry) {
   static const std::string kWithoutPosition = EncodePoisonSkip("");
   const std::string_view prefix(kWithoutPosition.data(), kWithoutPosition.size() - 1);

@@ -132,7 +132,7 @@ struct RecordPosition {
 // Returns the payload of an entry that makes all nodes skip the record at `position` (poison_tracker.h). The entry has
 // no timestamp, because the leader has not applied the preceding entries.
 Payload MakePoisonSkip(RecordPosition position);
-// Returns the record that `entry` voids, or nullopt for any other entry.
+// Returns the poison record that `entry` tells all nodes to skip, or nullopt for any other entry.
 std::optional<RecordPosition> ReadPoisonSkip(const Entry& entry);
 
 // Reads records in order. Views point into the input. Reuse a reader to avoid allocations.

@@ -290,10 +290,9 @@ void AddDiskStats(const NodeStatus& status, const metrics::Rows& rows) {
   rows.Gauge(
       {"kiwi_raft_log_diverged", "1 while the node keeps committed entries that the leader lacks."},
       status.diverged);
-  rows.Gauge(
-      {"kiwi_raft_stuck",
-       "1 while the node applies no commands because of a record in which it crashes or hangs."},
-      status.stuck);
+  rows.Gauge({"kiwi_raft_stuck",
+              "1 while the node applies no commands because a poison record crashes or hangs it."},
+             status.stuck);
   rows.Gauge(
       "repairing",
       {"kiwi_raft_repairing",

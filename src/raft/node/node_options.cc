@@ -13,14 +13,15 @@ config::Rows NodeRows(NodeOptions& o) {
   return {
       Enum("raft.fsync", &o.fsync, kFromField, "always|everysec|no", kBasic,
            "When an acknowledged write reaches the disk. always: before its reply; one sync serves "
-           "many writes. everysec: a crash of the machine may lose the last second. no: it may "
-           "lose more."),
+           "many writes. everysec: a crash of the machine may lose the last second. no: a crash "
+           "may lose more."),
       Enum("raft.read-mode", &o.read_mode, kFromField, "lease|readindex", kMutable,
-           "How a leader makes sure before a read that it still leads. lease: by its clock, which "
+           "How a leader confirms its leadership before it serves a read. lease: by its clock, "
+           "which "
            "may drift by clock-drift-percent. readindex: by asking a majority for each batch of "
            "reads."),
       Int("raft.clock-drift-percent", &o.core.clock_drift_percent, "10", 0, 50, 0,
-          "Maximum percentage by which the clock of this node runs too fast or too slow."),
+          "Maximum percentage by which the clock of this node may run too fast or too slow."),
       Int("raft.leader-wait-ms", &o.leader_wait_ms, kFromField, 0, 600000, 0,
           "Milliseconds that requests wait for a leader before they are answered -LOADING. A write "
           "whose leader was lost waits twice as long for its outcome."),

@@ -15,7 +15,7 @@ constexpr int64_t kReportLifeNs = 2'000'000'000;
 constexpr auto kConsentPoll = std::chrono::milliseconds(10);
 
 // Returns true if this node leads, and has applied or skipped every entry of its log. It has then committed an entry of
-// its term, knows all memberships, and has no void entry pending.
+// its term, knows all memberships, and has no skip entry pending.
 bool LeadsAndHasSeenAll(const Core& core) {
   return core.role() == Role::kLeader && core.applied_index() == core.last_index();
 }
@@ -91,7 +91,7 @@ void PoisonResolver::Resolve(Core& core) {
   }
   if (!LeadsAndHasSeenAll(core) || !verdict.obstacle.empty()) return;
   if (core.Propose(MakePoisonSkip(hold_->position)).ok()) {
-    KIWI_LOG(kWarn, "voiding a record that no member has finished position={} command={}",
+    KIWI_LOG(kWarn, "skipping a poison record that no member has finished position={} command={}",
              hold_->position.ToString(), hold_->record.command);
   }
 }
@@ -108,7 +108,8 @@ Status PoisonResolver::ProposeWithConsent(Core& core, RecordPosition position) {
             verdict.obstacle + ", so the record is no poison; that node will lead"};
   }
   KIWI_RETURN_IF_ERROR(core.Propose(MakePoisonSkip(position)).status());
-  KIWI_LOG(kWarn, "voiding a record with an operator's consent position={} command={} risk=\"{}\"",
+  KIWI_LOG(kWarn,
+           "skipping a poison record with an operator's consent position={} command={} risk=\"{}\"",
            position.ToString(), hold_->record.command, verdict.obstacle);
   return {};
 }
@@ -120,7 +121,7 @@ Status PoisonResolver::SkipPoison(RecordPosition position) {
   const int64_t deadline_ns = clock_->MonotonicNs() + options_.outcome_wait_ns();
   while (!StuckAt().empty()) {
     if (driver_->stopping() || clock_->MonotonicNs() > deadline_ns)
-      return {StatusCode::kUnknownOutcome, "the void is not committed yet; see RAFT.STATUS"};
+      return {StatusCode::kUnknownOutcome, "the skip entry is not committed yet; see RAFT.STATUS"};
     std::this_thread::sleep_for(kConsentPoll);
   }
   return {};
@@ -135,11 +136,13 @@ std::string PoisonResolver::Explain() const {
   MutexLock lock(mu_);
   if (!hold_) return {};
   if (report_.stuck.index == 0)
-    return "this node has finished a record that its cluster has voided, and waits for a snapshot";
+    return "this node has executed a poison record that its cluster has skipped, and waits for a "
+           "snapshot";
   const std::string& command = hold_->record.command;
   return "this node is stuck at the record " + report_.stuck.ToString() +
          (command.empty() ? "" : " (" + command + ")") + ", in which it has failed repeatedly" +
-         (obstacle_.empty() ? "" : ". The cluster does not void it, because " + obstacle_);
+         (obstacle_.empty() ? ""
+                            : ". The cluster does not skip it automatically, because " + obstacle_);
 }
 
 }  // namespace kiwi::raft

@@ -1,5 +1,5 @@
 // Gets this node past a poison record, at which it has stopped applying (poison_tracker.h). Exchanges reports with the
-// other members, and acts on them: a leader voids the record or hands over, and a follower asks for a snapshot.
+// other members, and acts on them: a leader logs a skip entry or hands over, and a follower asks for a snapshot.
 #pragma once
 
 #include <atomic>
@@ -42,7 +42,7 @@ class PoisonResolver {
 
   // Returns true while a poison record keeps this node from applying commands, so that it must refuse clients.
   bool holds() const { return holds_.load(); }
-  // Returns true if this leader is stopped by a poison record, and needs an operator or more reports to void it.
+  // Returns true if this leader is stopped by a poison record, and needs an operator or more reports to skip it.
   bool waits() const { return holds() && waits_.load(); }
   // Returns true if only a snapshot can get this node past the poison record. The host then sets StateTrust::kReplace.
   bool needs_snapshot() const { return holds() && needs_snapshot_.load(); }

@@ -31,7 +31,7 @@ bool IsAhead(const PoisonReport& other, const PoisonReport& own, const Hold& hol
   return other.applied >= hold.position.index || other.stuck > hold.position;
 }
 
-// Returns why this member's report prevents voiding the record, or "" if it does not. `report` is null for a silent
+// Returns why this member's report prevents skipping the record, or "" if it does not. `report` is null for a silent
 // member.
 std::string_view FindGap(const PoisonReport* report, const PoisonReport& own, const Hold& hold) {
   if (report == nullptr) return KIWI_MUTANT(kPoisonSkipIgnoresSilent) ? "" : "does not answer";
@@ -87,7 +87,8 @@ PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membe
         verdict.obstacle = "node " + std::to_string(id) + " " + std::string(gap);
     }
   }
-  if (own.stuck.index == 0) verdict.obstacle = "this node has finished a record that is void";
+  if (own.stuck.index == 0)
+    verdict.obstacle = "this node has executed a poison record that the cluster has skipped";
   if (!verdict.obstacle.empty()) return verdict;
   if (hold.record.command.empty()) {
     verdict.obstacle = "no leader has confirmed its entry yet";
@@ -99,7 +100,7 @@ PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membe
   return verdict;
 }
 
-// The follower first waits for all entries that the leader has applied, because one of them may void the record.
+// The follower first waits for all entries that the leader has applied, because one of them may be the record's skip entry.
 bool NeedsSnapshot(const Hold& hold, LogIndex seen, const PoisonReport& leader) {
   return leader.applied >= hold.position.index && seen >= leader.applied;
 }

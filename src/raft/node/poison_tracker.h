@@ -9,12 +9,12 @@
 //   log.
 // - Proof: a node has proof if none of its runs can have finished P. It then never tries P again,
 //   so its report stays true however late it arrives.
-// - Void: if every member since P is stuck with proof, no node has acknowledged P or anything after
-//   it. The leader logs a void entry, and all nodes skip P. On less evidence, only an operator may
-//   void P.
+// - Skip: if every member since P is stuck with proof, no node has acknowledged P or anything after
+//   it. The leader logs a skip entry, and all nodes skip P. On less evidence, only an operator may
+//   skip P.
 //
-// No checkpoint ends between a record and its void entry. So if a node meets a void entry for a record that its state
-// already covers, it must have executed that record. Its state is then "spoiled", and it stays on hold until a snapshot
+// No checkpoint ends between a record and its skip entry. So if a node meets a skip entry for a record that its state
+// already covers, it must have executed that record. Its state is then invalid (`executed_poison`), and it stays on hold until a snapshot
 // replaces the state.
 //
 // Nothing in this file does I/O, reads a clock or is thread-safe.
@@ -41,7 +41,7 @@ struct ApplyMark {
   uint32_t failures = 0;    // Consecutive runs that failed without getting further.
   bool stuck = false;       // The next run must not try the record.
   bool proof = false;       // No run has finished the record.
-  // Index and term of the newest entry that voids a record. The next run scans ahead to it before applying anything.
+  // Index and term of the newest skip entry. The next run scans ahead to it before applying anything.
   LogIndex poison_skip_index = 0;
   Term poison_skip_term = 0;
 };
@@ -64,7 +64,7 @@ struct RecordSummary {
 
 // The reason why a node applies no commands.
 struct Hold {
-  // The record at which the node is stuck. If the node has instead executed a voided record, the entry that voided it.
+  // The record at which the node is stuck. If the node has instead executed a skipped record, that record's skip entry.
   RecordPosition position;
   RecordSummary record;
   bool disk_left = false;  // A member may have been removed or replaced since the record.
@@ -91,10 +91,10 @@ struct PoisonReport {
 
 struct PoisonVerdict {
   std::vector<NodeId> ahead;  // Voters that have got past the record. One should lead.
-  std::string obstacle;       // Why only an operator may void the record; empty if the leader may.
+  std::string obstacle;       // Why only an operator may skip the record; empty if the leader may.
 };
 
-// Decides from the members' reports whether the record at which node `self` has stopped may be voided. `reports` must
+// Decides from the members' reports whether the record at which node `self` has stopped may be skipped. `reports` must
 // include the report of `self`. Only a leader that has applied or skipped its whole log may act on the verdict.
 PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membership,
                           const std::map<NodeId, PoisonReport>& reports);
@@ -114,14 +114,14 @@ class PoisonTracker {
   // with `proof`. It must store it again after each On...() call below, unless OnCommitted returns false.
   MarkRule rule() const;
   // Call once for each committed entry, in order, before it is applied or skipped. The host must
-  // skip the record that the entry voids. Returns true if the mark must be stored again.
+  // skip the record that the entry names. Returns true if the mark must be stored again.
   bool OnCommitted(const Entry& entry, LogIndex applied);
   void OnSnapshot(const SnapshotMeta& meta);
   // Report whether the log has all entries that this node ever applied. If it may not, an earlier run may have finished
   // any record, so a failure never sets ApplyMark::proof.
   void OnLogComplete(LogIndex last_index);
   void OnLogIncomplete();
-  // Stops applying permanently, because this node was removed. The cluster voids records without asking removed nodes,
+  // Stops applying permanently, because this node was removed. The cluster skips poison records without asking removed nodes,
   // so this node must not execute any later record.
   void OnRemoved();
   // Describes the record at which this node is stuck.
@@ -129,12 +129,12 @@ class PoisonTracker {
 
   // Returns false while the host must skip entries.
   bool may_apply() const { return !stuck_ && !executed_poison_ && !removed_ && !LooksAhead(); }
-  // Returns false if `applied` lies between a voided record and the entry that voids it.
+  // Returns false if `applied` lies between a poison record and its skip entry.
   bool MayCheckpoint(LogIndex applied) const;
   bool log_complete() const { return log_complete_; }
   LogIndex seen() const { return seen_index_; }
   LogIndex poison_skip_index() const { return poison_skip_index_; }
-  // Returns nullopt unless the node is stuck or spoiled.
+  // Returns nullopt unless the node is stuck, or has executed a record that the cluster skipped.
   std::optional<Hold> hold() const;
   // Returns this node's report, without `incarnation` and `applied`, which the caller fills in.
   PoisonReport report() const;
@@ -152,7 +152,7 @@ class PoisonTracker {
   Term seen_term_ = 0;
   LogIndex poison_skip_index_ = 0;
   Term poison_skip_term_ = 0;
-  // Index of the first voided record whose void entry is not applied yet, or 0 if no record was voided.
+  // Index of the first poison record whose skip entry is not applied yet, or 0 if none was skipped.
   LogIndex first_skipped_ = 0;
   bool stuck_ = false;  // True if stuck at the record last_run_.position.
   bool executed_poison_ = false;

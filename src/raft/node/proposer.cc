@@ -157,7 +157,7 @@ void Proposer::Append(Core& core, const Round& round, Draft draft) {
   if (const Status status = core.CanPropose(kEnvelopeBytesMax + draft.bytes); !status.ok()) {
     Requeue(draft.proposals);
     if (status.code() == StatusCode::kNotLeader) return WaitForLeader();
-    // With peers, wait for a tick. Without peers, the next log write commits entries and so makes room.
+    // With peers, wait for a tick. Without peers, the next log write commits entries and so frees space.
     blocked_ = peers_ != nullptr;
     return;
   }

@@ -839,7 +839,7 @@ void Transport::Impl::UpdateBreaker(Peer& peer) {
 
 // --- Accepting ---
 
-// Closes an unidentified link to make room, so that strangers cannot lock members out.
+// Evicts an unidentified link, so that unauthenticated connections cannot lock members out.
 bool Transport::Impl::EvictOne() {
   std::vector<Link*> links;
   for (auto& [key, record] : links_) {

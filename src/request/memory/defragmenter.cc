@@ -88,17 +88,18 @@ config::Rows DefragmenterRows(Defragmenter::Options& o) {
            "Moves keys and small values out of sparse pages, so that memory goes back to the "
            "system after deletions."),
       Bytes("storage.active-defrag-ignore-bytes", &o.ignore_bytes, "100mb", 1, kUnbounded,
-            kRedis | kMutable, "Wasted memory below which activedefrag does nothing."),
+            kRedis | kMutable, "Minimum amount of fragmented memory at which activedefrag starts."),
       Int("storage.active-defrag-threshold-lower", &o.threshold_lower, "10", 0, 1000,
           kRedis | kMutable,
-          "Wasted memory, in percent of the used one, at which activedefrag begins."),
+          "Fragmentation, as a percentage of used memory, at which activedefrag starts."),
       Int("storage.active-defrag-threshold-upper", &o.threshold_upper, "100", 0, 1000,
           kRedis | kMutable,
-          "Wasted memory, in percent of the used one, at which activedefrag works hardest."),
+          "Fragmentation, as a percentage of used memory, at which activedefrag uses maximum "
+          "effort."),
       Int("storage.active-defrag-cycle-min", &o.cycle_min, "1", 1, 99, kRedis | kMutable,
-          "Percent of a core that activedefrag takes at the lower threshold."),
+          "Percentage of a core that activedefrag uses at the lower threshold."),
       Int("storage.active-defrag-cycle-max", &o.cycle_max, "25", 1, 99, kRedis | kMutable,
-          "Percent of a core that activedefrag takes at the upper threshold."),
+          "Percentage of a core that activedefrag uses at the upper threshold."),
   };
 }
 

@@ -61,7 +61,7 @@ class Reclaimer {
   std::atomic<bool> busy_{false};  // A round is queued or under way, and owns the following fields.
   bool evicts_ = false;
   int next_stripe_ = 0;
-  int64_t bulk_held_ms_ = 0;  // last time that the proposer held back upload pieces
+  int64_t bulk_held_ms_ = 0;  // last time that the proposer delayed upload pieces
 };
 
 }  // namespace kiwi::memory

@@ -1,4 +1,4 @@
-"""A disk has authority only by a ticket: founding, cloning, replacing, and the states of docs/operations.md."""
+"""A disk may act as a member only by a ticket: founding, cloning, replacing, and the states of docs/operations.md."""
 import re
 import shutil
 

@@ -91,4 +91,4 @@ def test_sentinel_clients_count_against_maxclients(start_node, port):
             assert refused.read() == "ERR max number of clients reached"
         assert data.command("CONFIG", "SET", "maxclients", 2) == "OK"
         for _ in range(3):
-            wait_until("the last client has made room", lambda: ping() == "PONG")
+            wait_until("the last client's slot is free", lambda: ping() == "PONG")

@@ -307,7 +307,7 @@ def test_a_leader_without_its_reserve_hands_over(cluster):
 
 @pytest.mark.parametrize("cluster", BACKENDS, indirect=True)
 def test_a_node_killed_on_a_full_disk_loses_nothing(cluster):
-    """A member starts on a full disk, follows, and catches up when there is room."""
+    """A member starts on a full disk, follows, and catches up when there is space."""
     node = cluster.nodes[3]
     leader = lead(cluster, node, False)
     writers = writers_at(leader)
@@ -326,7 +326,7 @@ def test_a_node_killed_on_a_full_disk_loses_nothing(cluster):
 
 @pytest.mark.slow
 def test_a_snapshot_is_retried_until_it_fits(cluster):
-    """Each failed attempt leaves no files, and the transfer succeeds once there is room."""
+    """Each failed attempt leaves no files, and the transfer succeeds once there is space."""
     node = cluster.nodes[3]
     leader = lead(cluster, node, False)
     node.kill()

@@ -1,4 +1,4 @@
-"""Keys make room for others as maxmemory-policy says, and the same ones on all nodes."""
+"""Keys are evicted as maxmemory-policy says, and all nodes evict the same ones."""
 import threading
 import time
 

@@ -99,7 +99,7 @@ def flood_silently(port):
         return False
 
     silent = [socket.create_connection(("127.0.0.1", port)) for _ in range(200)]
-    wait_until("the server makes room", lambda: sum(map(is_closed, silent)) >= 130)
+    wait_until("the server evicts connections", lambda: sum(map(is_closed, silent)) >= 130)
     return silent
 
 

@@ -74,7 +74,7 @@ class Paused(Switched):
 
 
 class ReadOnly(Condition):
-    """The reference is a replica whose master is away."""
+    """The reference is a replica whose master is down."""
 
     def install(self, side):
         if not side.is_kiwi:

@@ -382,5 +382,5 @@ def test_unwritable_folders_stop_the_start(tmp_path):
         conf.write_text(f"[network]\nport = {free_port()}\n[{section}]\n{option} = {tmp_path}/file/data\n")
         said = refused_start(conf, *(["--dir", tmp_path / "data"] if option != "dir" else []))
         wanted = (f"{conf}:4: [{section}] {option} = {tmp_path}/file/data: "
-                  f"cannot create the directory {tmp_path}/file: Not a directory; allowed: ")
+                  f"cannot create the directory {tmp_path}/file: Not a directory; use ")
         assert wanted in said

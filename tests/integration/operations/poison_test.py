@@ -1,4 +1,4 @@
-"""A record that crashes or hangs the applier is voided, as docs/guides/poison.md says."""
+"""A record that crashes or hangs the applier is skipped, as docs/guides/poison.md says."""
 import contextlib
 import itertools
 import json
@@ -57,7 +57,7 @@ def bans(node):
 
 def wait_skipped(servers, count):
     """Waits until all servers have so many bans and accept writes."""
-    wait_until(f"{count} records are void", lambda: all(
+    wait_until(f"{count} poison records are skipped", lambda: all(
         node.check_alive() and len(bans(node)) == count and node.ask("SET", "serving", 1) == "OK" for node in servers))
 
 
@@ -105,7 +105,7 @@ def test_service_returns_without_an_operator(start_cluster, target, effect):
             start = time.monotonic()
             poison(node, commands(effect))
             wait_skipped(cluster.servers, count)
-            print(f"{target} {effect} {context}: service was away for {time.monotonic() - start:.1f} s")
+            print(f"{target} {effect} {context}: service was down for {time.monotonic() - start:.1f} s")
             for node in cluster.servers:
                 wait_until("the call is refused", lambda: "RAFT.UNBAN" in str(call(node, commands(effect))))
     wait_equal(cluster.servers)
@@ -135,7 +135,7 @@ def test_a_second_skip_bans_a_script_until_an_operator_lifts_the_ban(start_node)
     script = "return redis.call('SET', ARGV[1], 1)"
     with node.client() as client:
         client.send(encode("EVAL", script, 0, "poison:segfault") + encode("EVAL", script, 0, "poison:bad-alloc"))
-        wait_until("the first is void", lambda: bans(node))
+        wait_until("the first is skipped", lambda: bans(node))
     poison(node, [("EVAL", script, 0, "poison:bad-alloc")])  # It may not have reached the log.
     wait_skipped([node], 2)
     sha = node.command("SCRIPT", "LOAD", script)
@@ -302,11 +302,11 @@ def test_every_replay_gets_past_a_skipped_record(start_cluster, start_node, tmp_
     replays = {"fault.poison": "no" if fixed else "yes"}
     check(start_node(POISON | replays | {"restore-from": archive}))
 
-    # A member that catches up meets the record before its void.
+    # A member that catches up meets the record before its skip entry.
     absent.args |= replays
     absent.start(wait=False)
     if fixed:
-        wait_fault(absent, "has finished a record that its cluster has voided")
+        wait_fault(absent, "has executed a poison record that its cluster has skipped")
     else:
         check(absent)
 

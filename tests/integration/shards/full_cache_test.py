@@ -46,7 +46,7 @@ def test_target_evicts_only_what_its_policy_allows(start_shards):
     assert target.command("EXISTS", *tagged(own, 100, "expiring")) <= 55
     assert figure(target, "stats", "evicted_keys") >= 45
 
-    # The keys with a time to live cannot make enough room, so none is evicted.
+    # The keys with a time to live cannot free enough memory, so none is evicted.
     keys = target.command("DBSIZE")
     assert "the target is full" in migrate(large, "volatile-lru", "failed")
     assert target.command("DBSIZE") == keys
@@ -63,7 +63,7 @@ def test_shard_with_few_expiring_keys_is_no_cache(start_shards):
     limit = figure(first, "memory", "used_memory_dataset")
     ok(shards.admin("CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", "volatile-lru"))
     ok(shards.admin("SHARD", "DRAIN", 2))
-    wait_until("the planner finds no room", lambda: "no other shard has room" in ctl(
+    wait_until("the planner finds no space", lambda: "no other shard has space" in ctl(
         "shard", "remove", 2, "--dry-run", node=first).stderr, pause=0.1)
 
 

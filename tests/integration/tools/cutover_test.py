@@ -20,7 +20,7 @@ from testing.wait import wait_until
 pytestmark = pytest.mark.usefixtures("journals")
 
 DAY_MS = 24 * 3600_000
-PAUSED = "holds back writes now"
+PAUSED = "writes on the source are paused"
 COMMITTED = "clients can move to Kiwi"
 
 
@@ -79,7 +79,7 @@ def test_nodes_that_announce_one_address_are_refused(node, cluster):
 
 def test_a_foreign_node_at_the_address_of_a_member_is_not_trusted(node, start_cluster, start_reference):
     cluster = start_cluster(STEADY)
-    leader = announce_port(cluster, node.port)  # The outsider leads a cluster of its own.
+    leader = announce_port(cluster, node.port)  # The foreign node leads a cluster of its own.
     follower = next(server for server in cluster.servers if server is not leader)
     assert "is not at its address" in refusal(ctl("--timeout", 3, "import", "--finish", node=follower))
     assert "is not at its address" in ctl("status", node=leader).stdout
@@ -168,7 +168,7 @@ def test_unreachable_servers_are_named_and_a_quorum_of_them_is_refused(node, mas
     first, second, third = start_sentinels(master, 3, down_after=5000)
     for server in replica, second, third:
         server.stop()
-    assert "2 Sentinels of mymaster are away" in refusal(cut_over(master, node))
+    assert "2 Sentinels of mymaster are unreachable" in refusal(cut_over(master, node))
     second.start(command=[second.binary, second.folder / "sentinel.conf", "--sentinel"])
     wait_until("it knows the master", lambda: as_dict(second.command("SENTINEL", "MASTER", "mymaster"))["runid"])
     done = cut_over(master, node)

@@ -759,7 +759,7 @@ def test_a_cutover_waits_for_a_busy_source(node, start_reference):
         run.process.send_signal(signal.SIGUSR1)
         wait_until("the import notices it", lambda: "does not serve" in run.said() or run.process.poll() is not None)
         assert reference.command("SCRIPT", "KILL") == "OK"
-        assert run.process.wait(60) == 0 and "holds back writes for 24 hours" in run.said(), run.said()
+        assert run.process.wait(60) == 0 and "are paused for 24 hours" in run.said(), run.said()
     reference.command("CLIENT", "UNPAUSE")
 
 

@@ -45,7 +45,7 @@ def test_a_cutover_under_writes_copies_everything(forbidden, node, source, seed,
 def test_a_plain_import_says_that_it_is_not_a_point_in_time_copy(node, source):
     done = ctl("import", managed_url([source], "acl", "client"), node=node)
     assert done.returncode == 1 and "not imported: the users" in done.stderr, done
-    assert "a scan is no snapshot" in done.stderr and 0 < node.command("TTL", "k") <= 600
+    assert "a scan is not a point-in-time copy" in done.stderr and 0 < node.command("TTL", "k") <= 600
 
 
 @pytest.mark.parametrize("events, forbidden, rescans", [("EAm", (), False), ("KA", (), False), ("", (), True),
@@ -184,7 +184,7 @@ def test_a_scan_does_not_continue_in_a_restarted_source(node, source, tmp_path):
         wait_until("the copy has begun", lambda: node.command("DBSIZE") > 0)
         node.pause()
         wait_until("the import waits for Kiwi", has_stalled, pause=0.5)
-        running.process.send_signal(signal.SIGSTOP)  # It may only have been slow, and must not find the source away.
+        running.process.send_signal(signal.SIGSTOP)  # It may only have been slow, and must not find the source down.
         source.stop()
         source.start()
         wait_until("the source has loaded its keys", lambda: source.ask("DBSIZE") == keys)

@@ -75,14 +75,11 @@ TEST(Config, CommandLineOverridesFile) {
 
 TEST(Config, ErrorNamesPlaceAndAllowedValues) {
   EXPECT_EQ(Refusal("[network]\n\nport = 99999\n"),
-            "k.conf:3: [network] port = 99999: argument must be between 0 and 65535 inclusive; "
-            "allowed: an integer from 0 to 65535");
+            "k.conf:3: [network] port = 99999: must be an integer from 0 to 65535");
   EXPECT_EQ(Refusal("[raft]\nfsync = maybe\n"),
-            "k.conf:2: [raft] fsync = maybe: argument(s) must be one of the following: always, "
-            "everysec, no; allowed: one of always, everysec, no");
+            "k.conf:2: [raft] fsync = maybe: must be one of always, everysec, no");
   EXPECT_EQ(Refusal("", std::vector<Override>{{"port", {"x"}}}),
-            "command line: --port x: [network] port: argument couldn't be parsed into an integer; "
-            "allowed: an integer from 0 to 65535");
+            "command line: --port x: [network] port: must be an integer from 0 to 65535");
   EXPECT_THAT(Refusal("", std::vector<Override>{{"port", {}}}), HasSubstr("wrong number of"));
   EXPECT_THAT(Refusal("[network]\nport = 1 2\n"), HasSubstr("wrong number of arguments"));
   EXPECT_THAT(Refusal("[log]\nlogfile = \"a\n"), HasSubstr("k.conf:2: [log] logfile"));
@@ -148,14 +145,14 @@ TEST(Config, RefusesConflictingValues) {
             "runtime.network-threads-max, which is 64");
   EXPECT_EQ(Refusal("[raft]\nelection-timeout-min-ms = 150\n"),
             "k.conf:2: [raft] election-timeout-min-ms = 150: must be at least two heartbeats "
-            "(raft.heartbeat-ms 100); allowed: at least 200");
+            "(raft.heartbeat-ms 100); use at least 200");
   EXPECT_EQ(Refusal("[raft]\nelection-timeout-max-ms = 550\n"),
             "k.conf:2: [raft] election-timeout-max-ms = 550: must be at least one heartbeat above "
-            "raft.election-timeout-min-ms, which is 500; allowed: 0, or at least 600");
+            "raft.election-timeout-min-ms, which is 500; use 0, or at least 600");
   // The message gives the line of the option that the file sets.
   EXPECT_EQ(Refusal("[raft]\nheartbeat-ms = 400\n"),
             "k.conf:2: [raft] election-timeout-min-ms = 500 (the default): must be at least two "
-            "heartbeats (raft.heartbeat-ms 400); allowed: at least 800");
+            "heartbeats (raft.heartbeat-ms 400); use at least 800");
   EXPECT_THAT(Refusal("[runtime.scaling]\nstorage-queue-low = 64\n"), HasSubstr("must be below"));
   EXPECT_THAT(Refusal("[network]\nport = 0\n"), HasSubstr("no client could connect"));
   EXPECT_THAT(Refusal("[compat]\nreplicaof = 10.0.0.1 6379\n"), HasSubstr("replicates by Raft"));
@@ -164,7 +161,7 @@ TEST(Config, RefusesConflictingValues) {
   EXPECT_THAT(Refusal("", std::vector<Override>{{"fault.boot-id", {"x"}}}),
               HasSubstr("command line: [fault] boot-id = x"));
   EXPECT_EQ(Refusal("[fault]\nfile-layer = yes\n"),
-            "k.conf:2: [fault] file-layer = yes: needs fault.enabled yes; allowed: auto or no");
+            "k.conf:2: [fault] file-layer = yes: needs fault.enabled yes; use auto or no");
   EXPECT_EQ(Parsed("[fault]\nenabled = yes\nfile-layer = yes\n")->GetText("fault.file-layer"),
             "yes");
 }

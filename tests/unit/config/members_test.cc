@@ -43,7 +43,7 @@ TEST(Members, AcceptsAllAddressForms) {
 TEST(Members, ErrorNamesPlaceAndAllowedValues) {
   EXPECT_EQ(RefusalOfMembers("1@a:1,2@b:2"),
             "k.conf:3: [raft] initial-members = 1@a:1,2@b:2: two members tolerate no failure: "
-            "without either of them there is no majority; allowed: id@host:port,id@host:port,… "
+            "without either of them there is no majority; use id@host:port,id@host:port,… "
             "with one or at least three members; ids above 0, ids and addresses distinct");
 }
 
@@ -65,9 +65,8 @@ TEST(Members, EachFaultIsNamed) {
       {"1@a:1,2@0.0.0.0:2,3@c:3", "is not an address at which other nodes can reach a node"},
   };
   for (const auto& [members, why] : cases) {
-    EXPECT_THAT(RefusalOfMembers(members),
-                AllOf(StartsWith("k.conf:3: [raft] initial-members = "), HasSubstr(why),
-                      HasSubstr("; allowed: id@host:port,")))
+    EXPECT_THAT(RefusalOfMembers(members), AllOf(StartsWith("k.conf:3: [raft] initial-members = "),
+                                                 HasSubstr(why), HasSubstr("; use id@host:port,")))
         << members;
   }
 }
@@ -88,7 +87,7 @@ TEST(Members, ReachableRaftPortNeedsStrongSecret) {
   const Override none{"timeout", {"0"}};
   EXPECT_THAT(MembersRefusal("bind = 10.0.0.1", none),
               AllOf(StartsWith("k.conf:3: [raft] bind = 10.0.0.1: other machines can reach"),
-                    HasSubstr("allowed: a raft.secret")));
+                    HasSubstr("use a raft.secret")));
   EXPECT_NE(MembersRefusal("bind = ::*\nannounce-host = a.example", none), "");
   EXPECT_NE(MembersRefusal("bind = 10.0.0.1\nsecret =", none), "")
       << "an empty secret does not count";
@@ -136,7 +135,7 @@ TEST(Members, ChecksJoinList) {
 TEST(Members, ChecksReplicationFactor) {
   EXPECT_EQ(MembersRefusal("replication-factor = 3\ninitial-members = " + std::string(kThree)), "");
   EXPECT_THAT(MembersRefusal("replication-factor = 1\ninitial-members = " + std::string(kThree)),
-              HasSubstr("names 3 nodes, all of which vote; allowed: 0 (every node votes), or at "
+              HasSubstr("names 3 nodes, all of which vote; use 0 (every node votes), or at "
                         "least 3"));
   EXPECT_THAT(MembersRefusal("replication-factor = 2"),
               HasSubstr("two voters tolerate no failure"));

@@ -30,7 +30,7 @@ void EraseShard(Directory& directory, ShardId id) {
 Status CheckUnused(const ShardState& state, const SlotMap& slots, ShardId id) {
   if (const size_t count = slots.SlotsOf(id).size(); count > 0) {
     return Refusal(ShardName(id) + " still has " + std::to_string(count) +
-                   " slots: move them away with SHARD DRAIN or CLUSTER MIGRATESLOTS");
+                   " slots: move them to other shards with SHARD DRAIN or CLUSTER MIGRATESLOTS");
   }
   const auto involves = [&](const Migration& migration) {
     if (migration.ended()) return false;

@@ -19,7 +19,7 @@
 
 namespace kiwi::shards {
 
-// Lets a backup keep this shard from giving slots away while all shards write their checkpoints.
+// Lets a backup keep this shard from handing over slots while all shards write their checkpoints.
 //
 // A migration calls Enter before it freezes its slots, and a backup calls Hold to make Enter fail. Holds live in one
 // node's memory, and expire. Losing one is safe, because a backup checks that it has every slot.
@@ -31,7 +31,7 @@ class HandoverGate {
   Status Hold(uint64_t id, int64_t now_ms, int64_t until_ms) KIWI_EXCLUDES(mu_);
   bool IsHeld(int64_t now_ms) KIWI_EXCLUDES(mu_);
 
-  // Returns false while a backup holds migrations back. Otherwise occupied() is true until Leave is called.
+  // Returns false while a backup pauses migrations. Otherwise occupied() is true until Leave is called.
   bool Enter(int64_t now_ms) KIWI_EXCLUDES(mu_);
   void Leave() KIWI_EXCLUDES(mu_);
   bool occupied() const KIWI_EXCLUDES(mu_);
@@ -80,7 +80,7 @@ class Export {
   Status Copy();
   // Sends the changes until few are left.
   Status CatchUp();
-  // Waits while a backup holds migrations back (HandoverGate), but at most for a second.
+  // Waits while a backup pauses migrations (HandoverGate), but at most for a second.
   Status AwaitGate();
   Status SendRound();
   // Sends the next chunk, and waits while too many are in flight.

@@ -79,7 +79,7 @@ class StepServer {
   Result<std::string> MakeReply(const Status& status) const;
   // Returns an error if this shard cannot take the slots now.
   Status CheckOffer(const StepRequest& request) const;
-  // Returns an error if `bytes` cannot fit under maxmemory even with evictions, so that a hopeless import evicts no
+  // Returns an error if `bytes` cannot fit under maxmemory even with evictions, so that an import that must fail evicts no
   // keys.
   Status CheckFreeSpace(uint64_t bytes) const;
   // Reserves `bytes` in the MemoryBudget, and evicts keys if that is needed and allowed.

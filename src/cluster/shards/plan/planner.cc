@@ -670,7 +670,7 @@ Planner::Next Planner::ReplaceDead() {
         return Reservation(shard, node, spare->address,
                            fmt::format("it has been dead for {} s", dead_ms / 1000));
       }
-      Blocked(NameOf(shard, node) + " is dead, and no spare with enough room is ready");
+      Blocked(NameOf(shard, node) + " is dead, and no spare with enough free space is ready");
     }
   }
   return std::nullopt;
@@ -817,8 +817,9 @@ Planner::Next Planner::MigrateSlots() {
       loads, [](const ShardLoad& load) { return load.busy || !load.gives || !load.takes; });
   decision_.balanced = migrating == 0 && !(uneven && waits);
   if (!uneven) return std::nullopt;
-  return Blocked(waits ? "the shards that could exchange slots migrate, rest or are ill"
-                       : "the data stay uneven, because slots are too large or shards lack room");
+  return Blocked(
+      waits ? "the shards that could exchange slots migrate, rest or are ill"
+            : "the data stay uneven, because slots are too large or shards lack free space");
 }
 
 // --- Planning all migrations ---
@@ -891,10 +892,10 @@ Result<std::vector<Action>> PlanSlots(const Snapshot& snapshot, const Policy& po
   for (const ShardLoad& load : loads) {
     if (!load.draining || load.slots == 0) continue;
     return Status(StatusCode::kNoSpace,
-                  fmt::format("no other shard has room for {} slots ({}) of the draining shard {}",
+                  fmt::format("no other shard has space for {} slots ({}) of the draining shard {}",
                               load.slots, DescribeBytes(load.bytes), load.id));
   }
-  // Report an error if only a lack of room leaves the plan empty, because an empty plan means balance. Skip this check
+  // Report an error if only a lack of space leaves the plan empty, because an empty plan means balance. Skip this check
   // while a shard drains, so that a full shard does not block the removal of another one.
   if (actions.empty() && std::ranges::none_of(loads, &ShardLoad::draining)) {
     for (ShardLoad& load : loads) load.room_bytes = std::numeric_limits<uint64_t>::max();

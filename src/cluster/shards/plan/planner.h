@@ -123,7 +123,7 @@ Decision PlanNext(const Snapshot& snapshot, const std::vector<ShardSurvey>& shar
 
 // Returns all migrations that would empty the draining shards and even out the others, in the order in which
 // they can run. Returns kBusy unless Snapshot::sizes covers each shard and each slot, and kNoSpace if a draining
-// shard cannot be emptied, or if only a lack of room leaves the plan empty.
+// shard cannot be emptied, or if only a lack of space leaves the plan empty.
 Result<std::vector<Action>> PlanSlots(const Snapshot& snapshot, const Policy& policy);
 
 }  // namespace kiwi::shards

@@ -270,7 +270,7 @@ TEST(Transport, DisconnectsRemovedPeer) {
   b.Start();
   Introduce({&a, &b});
   a.transport->SetPeers({});
-  // b is a stranger now, so its connections are refused.
+  // b is no longer a member, so its connections are refused.
   ASSERT_TRUE(Eventually([&] { return b.errors(1, LinkError::kHandshake) >= 1; }));
   EXPECT_FALSE(b.stats(1).connected);
 }

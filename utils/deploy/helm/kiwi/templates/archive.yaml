@@ -7,7 +7,7 @@ metadata:
   labels:
     {{- include "kiwi.labels" . | nindent 4 }}
 spec:
-  # Only one process may write to an archive. The nodes keep their entries while it is away.
+  # Only one process may write to an archive. The nodes keep their entries while it is down.
   replicas: 1
   strategy: {type: Recreate}
   selector:

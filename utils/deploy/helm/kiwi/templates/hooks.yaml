@@ -2,7 +2,7 @@
 {{- $name := include "kiwi.name" . -}}
 {{- /* Before an upgrade or a rollback, the ConfigMap still describes the running release. */ -}}
 {{- $before := dict "name" "SHARDS_BEFORE" "valueFrom" (dict "configMapKeyRef" (dict "name" $name "key" "shards" "optional" true)) -}}
-# This job moves the data away from the shards that Helm is about to delete. If it fails, Helm changes nothing.
+# This job moves the data off the shards that Helm is about to delete. If it fails, Helm changes nothing.
 apiVersion: batch/v1
 kind: Job
 metadata:
