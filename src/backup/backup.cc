@@ -1,6 +1,5 @@
 #include "backup/backup.h"
 
-#include <algorithm>
 #include <memory>
 #include <string_view>
 #include <utility>
@@ -13,7 +12,7 @@
 namespace kiwi::backup {
 namespace {
 
-constexpr size_t kChunkBytes = size_t{1} << 20;
+constexpr size_t kPieceBytes = size_t{1} << 20;
 
 Status WriteClone(const request::EngineOptions& options, const RestoreSource& source,
                   const acl::AclUserTable* users, const std::string& path, Clock* clock) {
@@ -35,37 +34,6 @@ Status WriteClone(const request::EngineOptions& options, const RestoreSource& so
 
 }  // namespace
 
-Result<std::string> BackupPath(const std::string& folder, const std::string& name) {
-  constexpr size_t kMaxName = 200;
-  const bool plain = !name.empty() && name.size() <= kMaxName && name[0] != '.' &&
-                     std::all_of(name.begin(), name.end(), [](char c) {
-                       return c != '/' && c != 0x7f && static_cast<unsigned char>(c) >= ' ';
-                     });
-  if (plain) return folder + "/" + name;
-  return Status(StatusCode::kInvalidArgument,
-                "backups are written into " + folder +
-                    " (storage.backup-dir): give a plain file name, which has no / and does not "
-                    "begin with a dot. To store a backup elsewhere, run kiwi-ctl backup FILE");
-}
-
-Result<BackupInfo> WriteBackup(datadir::SnapshotKeeper& snapshots, const std::string& path) {
-  KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<raft::SnapshotReader> reader,
-                        snapshots.OpenBackup(kChunkBytes));
-  KIWI_RETURN_IF_ERROR(storage::CreateDirectories(storage::ParentPath(path)));
-  storage::NewFile file(path);
-  KIWI_RETURN_IF_ERROR(file.Create());
-  BackupInfo info{.path = path, .index = reader->meta().index, .term = reader->meta().term};
-  for (;;) {
-    KIWI_ASSIGN_OR_RETURN(const std::string chunk, reader->Read(info.bytes));
-    if (chunk.empty()) break;
-    KIWI_RETURN_IF_ERROR(file.Append(chunk));
-    info.bytes += chunk.size();
-  }
-  KIWI_RETURN_IF_ERROR(file.Commit());
-  KIWI_LOG(kInfo, "backup written path={} index={} bytes={}", path, info.index, info.bytes);
-  return info;
-}
-
 Status StageClone(const request::EngineOptions& options, const RestoreSource& source,
                   const acl::AclUserTable* users, Clock* clock) {
   KIWI_ASSIGN_OR_RETURN(const auto lock, datadir::LockDataDir(options.dir));
@@ -86,12 +54,6 @@ Status StageClone(const request::EngineOptions& options, const RestoreSource& so
   if (!written.ok()) (void)staged.Remove();
   return written.WithContext("cannot restore");
 }
-
-namespace {
-
-constexpr size_t kPieceBytes = size_t{1} << 20;
-
-}  // namespace
 
 Status BackupFetches::Begin(uint64_t client_id) {
   Drop(client_id);
@@ -159,14 +121,6 @@ void BackupFetches::DropIdle() {
     lazy_free_.Discard(std::move(it->second.reader));
     it = fetches_.erase(it);
   }
-}
-
-config::Rows BackupRows(std::string& folder) {
-  using namespace config;  // NOLINT(google-build-using-namespace)
-  return {
-      Text("storage.backup-dir", &folder, "", kBasic,
-           "Folder for the files of RAFT.BACKUP; empty: backups under dir."),
-  };
 }
 
 void Backups::AddStats(metrics::Report& out) {

@@ -1,5 +1,5 @@
-// Writes backups, which are snapshot streams (docs/formats.md), to a file or a connection. Also prepares a clone: a new
-// cluster that starts from a backup.
+// Serves backups, which are snapshot streams (docs/formats.md), to clients. Also prepares a clone:
+// a new cluster that starts from a backup.
 #pragma once
 
 #include <cstdint>
@@ -14,7 +14,6 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "commands/acl/users.h"
-#include "config/option.h"
 #include "datadir/snapshot_keeper.h"
 #include "keyspace/lazy_free.h"
 #include "raft/core/types.h"
@@ -22,21 +21,6 @@
 #include "request/engine.h"
 
 namespace kiwi::backup {
-
-struct BackupInfo {
-  std::string path;
-  raft::LogIndex index = 0;  // The last entry that the backup covers.
-  raft::Term term = 0;
-  uint64_t bytes = 0;
-};
-
-// Returns the path of the backup `name` in `folder`. Returns kInvalidArgument unless `name` is a plain file name, so
-// that clients cannot write elsewhere.
-Result<std::string> BackupPath(const std::string& folder, const std::string& name);
-
-// Writes the last durable checkpoint into a new file, and syncs it. A failure leaves no partial file at `path`.
-// Returns kInvalidArgument if the file exists.
-Result<BackupInfo> WriteBackup(datadir::SnapshotKeeper& snapshots, const std::string& path);
 
 // Restores a backup or an archive into the datadir::StagedFile of a blank data directory, from which the next start
 // founds a new cluster. Unless `users` is null, it takes precedence over the restored users. Returns kInvalidArgument
@@ -89,9 +73,8 @@ class BackupFetches {
 // A server's services for backups, the archive and encryption keys. Create them before the node starts.
 struct Backups {
   // The pointers must outlive the struct.
-  Backups(request::Engine* open_engine, Clock* clock, std::string folder)
+  Backups(request::Engine* open_engine, Clock* clock)
       : engine(*open_engine),
-        dir(std::move(folder)),
         fetches(&engine, clock),
         archive(&engine, clock),
         key_rotation(&engine),
@@ -100,13 +83,10 @@ struct Backups {
   void AddStats(metrics::Report& out);
 
   request::Engine& engine;
-  const std::string dir;  // The folder that RAFT.BACKUP writes to.
   BackupFetches fetches;
   ArchiveService archive;
   KeyRotation key_rotation;
   KeyWatch key_watch;
 };
-
-config::Rows BackupRows(std::string& folder);
 
 }  // namespace kiwi::backup

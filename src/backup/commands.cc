@@ -84,46 +84,16 @@ void BgRewriteAof(Context& ctx) {
 
 void WriteCheckpoint(Context& ctx) { ReplyChange(ctx, WaitCheckpoint(ctx)); }
 
-// If the command `begins` a backup and lacks the option STALE, waits until this node has applied all acknowledged
-// writes. Returns false after writing an error.
-bool PrepareBackup(Context& ctx, bool begins) {
-  const bool stale = ctx.args.size() == 3 && EqualsIgnoreCase(ctx.args[2], "stale");
-  if (ctx.args.size() > 2 && !stale) {
-    ctx.reply.Error(kSyntaxError);
-    return false;
-  }
-  if (!begins || stale) return true;
-  const auto current = ctx.server->keyspace->CatchUp();
-  if (!current.ok()) ReplyChange(ctx, current);
-  return current.ok();
-}
-
-Result<backup::BackupInfo> WriteNamedBackup(Context& ctx, std::string_view name) {
-  backup::Backups& backups = *ctx.server->backups;
-  KIWI_ASSIGN_OR_RETURN(const std::string path, backup::BackupPath(backups.dir, std::string(name)));
-  KIWI_RETURN_IF_ERROR(WaitCheckpoint(ctx));
-  KIWI_ASSIGN_OR_RETURN(backup::BackupInfo info,
-                        backup::WriteBackup(backups.engine.snapshots(), path));
-  backups.archive.NoteBackup();
-  return info;
-}
-
-void Backup(Context& ctx) {
-  if (!PrepareBackup(ctx, /*begins=*/true)) return;
-  const Result<backup::BackupInfo> report = WriteNamedBackup(ctx, ctx.args[1]);
-  if (!report.ok()) {
-    return ctx.reply.Error("ERR backup failed: " + std::string(report.status().message()));
-  }
-  ReplyMap(ctx.reply, {{"path", report->path},
-                       {"index", report->index},
-                       {"term", report->term},
-                       {"bytes", report->bytes}});
-}
-
 void FetchBackup(Context& ctx) {
   int64_t position = 0;
   if (!RangeArg(ctx, ctx.args[1], 0, INT64_MAX, &position)) return;
-  if (!PrepareBackup(ctx, /*begins=*/position == 0)) return;
+  const bool stale = ctx.args.size() == 3 && EqualsIgnoreCase(ctx.args[2], "stale");
+  if (ctx.args.size() > 2 && !stale) return ctx.reply.Error(kSyntaxError);
+  if (position == 0 && !stale) {
+    // A new backup must contain all acknowledged writes.
+    const Status current = ctx.server->keyspace->CatchUp();
+    if (!current.ok()) return ReplyChange(ctx, current);
+  }
   const Result<backup::BackupPiece> piece =
       ctx.server->backups->fetches.Read(ctx.session->id(), static_cast<uint64_t>(position));
   if (piece.status().code() == StatusCode::kBusy) return ReplyChange(ctx, piece.status());
@@ -218,15 +188,11 @@ constexpr CommandSpec kArchiveSubcommands[] = {
 
 constexpr CommandSpec kRaftBackupCommands[] = {
     Container("raft.archive", kArchiveSubcommands, "7.0.0", "Serves kiwi-ctl archive."),
-    Spec("raft.backup", Backup, -2, kWithData, kNoKeys,
-         {"file-name [STALE]", "7.0.0", "O(N) where N is the number of keys",
-          "Writes a backup of all acknowledged writes into a new file of this node's folder for "
-          "backups. With STALE, it saves what the node has, without asking the leader."},
-         {.audited = {1, 1, 1}}),
     Spec("raft.fetch_backup", FetchBackup, -2, kWithData, kNoKeys,
          {"offset [STALE]", "7.0.0", "O(N) where N is the number of keys, over all pieces",
-          "Returns the next piece of a backup, from an offset on. Offset 0 begins a new backup, as "
-          "RAFT.BACKUP does, and an empty piece ends it."}),
+          "Returns the next piece of a backup, starting at an offset. Offset 0 begins a new backup "
+          "of all acknowledged writes, and an empty piece ends it. With STALE, the backup holds "
+          "the data that this node has, and the node does not ask the leader."}),
     Spec("raft.rotate_key", RotateKey, 1, kWithData, kNoKeys,
          {"", "7.0.0", "O(N) where N is the number of keys",
           "Reads this node's encryption keys again, and rewrites its data under the first one. "

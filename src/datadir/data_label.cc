@@ -48,7 +48,7 @@ Status CheckLabel(const DataPlace& place, const DataLabel& label) {
   if (label.log_engine != place.log_engine) {
     return Refuse(fmt::format(
         "the data in {} were written by the engine {}, and storage.backend is {}: set it to {}. To "
-        "change the engine, take a backup (RAFT.BACKUP) and restore it into an empty folder",
+        "change the engine, take a backup (kiwi-ctl backup) and restore it into an empty folder",
         place.dir, label.log_engine, place.log_engine, label.log_engine));
   }
   if (label.node_id != place.node_id) {

@@ -35,7 +35,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       hooks(std::move(process)),
       engine(std::move(open_engine)),
       cluster(MakeCluster(options, *engine, &membership, &pubsub, clock)),
-      backups(engine.get(), clock, options.backup_dir),
+      backups(engine.get(), clock),
       audit(options.audit, clock),
       cluster_users(&users, config, options.users),
       cluster_config(engine.get(), &users, &cluster_users, options.engine.keyspace),

@@ -86,11 +86,6 @@ std::optional<Conflict> FindTlsConflict(std::span<const config::Value> values) {
 
 // --- the start ---
 
-std::string BackupFolder(const Config& config) {
-  const std::string folder = config.Read(backup::BackupRows);
-  return folder.empty() ? config.GetText("dir") + "/backups" : folder;
-}
-
 PortNumbers PortsOf(const Config& config) {
   const sentinel::SentinelOptions sentinel = config.Read(sentinel::SentinelRows);
   PortNumbers ports;
@@ -203,7 +198,6 @@ void ApplyDispatchOptions(const request::DispatchOptions& options, Components* p
 ServerOptions MakeServerOptions(const Config& config) {
   ServerOptions options;
   options.member = config.Read(membership::MemberRows);
-  options.backup_dir = BackupFolder(config);
   options.audit = config.Read(acl::AuditRows);
   options.acceptor = config.Read(AcceptorRows);
   options.ports = PortsOf(config);
@@ -290,18 +284,6 @@ Status CheckFolders(const Config& config) {
       return {StatusCode::kConfig, config.Where(option) + ": " + std::string(s.message()) +
                                        "; use a folder that this user may create or write to"};
     }
-    // Clients choose the names of backups, so they could overwrite the server's files in a shared folder.
-    if (storage::IsSameFile(folder, BackupFolder(config))) {
-      return {StatusCode::kConfig,
-              config.Where("storage.backup-dir") +
-                  ": the server keeps its own files there; allowed: a folder for backups only"};
-    }
-  }
-  const std::string audit = config.GetText("log.audit-file");
-  if (!audit.empty() && storage::IsSameFile(storage::ParentPath(audit), BackupFolder(config))) {
-    return {StatusCode::kConfig, config.Where("log.audit-file") +
-                                     ": clients choose the names of files there; allowed: a file "
-                                     "outside storage.backup-dir"};
   }
   return {};
 }
@@ -385,7 +367,6 @@ void AddFeatureOptions(config::TableBuilder* table) {
   table->Add(request::EngineRows);
   table->Add(keyspace::SettingRows);
   table->Add(request::KeySourceRows);
-  table->Add(backup::BackupRows);
   table->Add(memory::DefragmenterRows);
   table->Add(shards::ShardRows);
   table->Add(ServiceRows);

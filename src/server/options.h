@@ -35,8 +35,7 @@ struct ServerOptions {
   std::optional<membership::ClusterOptions> cluster;  // Absent if the node can never have peers.
   identity::Peers peers;
   membership::ClientAddress client_address;  // The address that the node announces to clients.
-  std::string backup_dir;
-  bool cluster_enabled = false;  // Followers redirect clients to the leader.
+  bool cluster_enabled = false;              // Followers redirect clients to the leader.
   acl::AclUserTable users;  // The configured users. Those in the cluster's log take precedence.
   std::string renames;      // See commands::Renames.
   acl::AuditOptions audit;
@@ -69,7 +68,7 @@ Result<ServerOptions> CheckedServerOptions(const config::Config& config);
 
 // Returns kConfig if this user may not write the data or the log files. Writes nothing.
 Status CheckWriteAccess(const config::Config& config);
-// Creates the data folders. Returns kConfig if one is not writable, or if clients could overwrite files by backups.
+// Creates the data folders. Returns kConfig if one is not writable.
 Status CheckFolders(const config::Config& config);
 // Loads the master keys for encryption at rest into `options`. Returns kConfig if their file or command fails.
 Status LoadKeys(const config::Config& config, ServerOptions* options);

@@ -5,7 +5,7 @@ import time
 
 from fault import HEAL_SECONDS, Fault
 from testing.disk_damage import BLOCK, damage_file, segments, used_bytes
-from testing.resp import RespError, as_dict
+from testing.resp import RespError, fetch_backup
 from testing.wait import wait_until
 
 
@@ -96,13 +96,14 @@ class RestoredBackup(EmptiedDisk):
         if not known:
             return None
         self.victim = victim = self.chance.choice(known)
-        name = f"backup-{time.monotonic_ns()}"
-        file = victim.folder.with_name(name)
-        reply = victim.ask("RAFT.BACKUP", name, timeout=60)
-        if not isinstance(reply, list):
+        file = victim.folder.with_name(f"backup-{time.monotonic_ns()}")
+        try:
+            with victim.client(timeout=60) as client:
+                fetch_backup(client, file)
+        except (OSError, AssertionError):  # The node is down, or refuses because it has no leader.
+            file.unlink(missing_ok=True)
             return None
         victim.kill()
-        shutil.move(as_dict(reply)["path"], file)
         shutil.rmtree(victim.folder)
         victim.folder.mkdir()
         victim.args["restore-from"] = file

@@ -362,24 +362,21 @@ class Exporting(OneNode):
 
 
 class Backup(Exporting):
-    """A backup that kiwi-ctl or RAFT.BACKUP has reported must restore."""
+    """A backup that kiwi-ctl has reported must restore."""
 
     def record(self):
-        self.by_ctl, self.by_server = self.store / "file", self.node.folder / "backups/file"
+        self.backup = self.store / "file"
         serve(self.node)
         self.machine.settle()
         self.load.run(6, self.node)
-        with self.step(self.by_ctl):
-            succeeded(ctl("backup", self.by_ctl, node=self.node))
+        with self.step(self.backup):
+            succeeded(ctl("backup", self.backup, node=self.node))
         self.load.run(6, self.node)
-        with self.step(self.by_server):
-            ok(self.node.command("RAFT.BACKUP", "file"))
 
     def check(self, when):
-        for backup in self.by_ctl, self.by_server:
-            if self.finished(backup) < when:
-                with self.restored(backup) as restored:
-                    self.load.check(restored, self.began(backup))
+        if self.finished(self.backup) < when:
+            with self.restored(self.backup) as restored:
+                self.load.check(restored, self.began(self.backup))
         super().check(when)
 
 

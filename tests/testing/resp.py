@@ -184,12 +184,12 @@ def info(client, section="everything"):
 
 
 def fetch_backup(client, path):
-    """Downloads a backup in pieces to `path`, as `kiwi-ctl backup` does."""
+    """Downloads a backup in pieces to `path`, as `kiwi-ctl backup` does. Returns `path`."""
     with open(path, "wb") as file:
         while True:
             reply = client.command("RAFT.FETCH_BACKUP", file.tell())
             assert not isinstance(reply, RespError), reply
             piece = reply[reply.index(b"piece") + 1]
             if not piece:
-                return
+                return path
             file.write(piece)

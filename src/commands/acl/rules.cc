@@ -20,8 +20,8 @@
 namespace kiwi::acl {
 namespace {
 
-// Commands and categories that only other servers have. Rules may name them, so that their ACL
-// files load. A name that ends with a dot or a bar is a prefix.
+// Commands and categories that only other servers or earlier versions of Kiwi have. Rules may name
+// them, so that their ACL files load. A name that ends with a dot or a bar is a prefix.
 constexpr std::string_view kForeignNames[] = {
     // Modules
     "@bloom", "@cms", "@cuckoo", "@json", "@search", "@tdigest", "@timeseries", "@topk", "_ft.",
@@ -31,6 +31,8 @@ constexpr std::string_view kForeignNames[] = {
     "arinsert", "arlastitems", "arlen", "armget", "armset", "arnext", "arop", "arring", "arscan",
     "arseek", "arset", "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vismember", "vlinks",
     "vrandmember", "vrange", "vrem", "vsetattr", "vsim",
+    // Kiwi 0.9
+    "raft.backup", "raft.backup|",
     // Other commands
     "cluster|cancelslotmigrations", "cluster|flushslot", "cluster|getslotmigrations",
     "cluster|migrateslots", "cluster|migration", "cluster|syncslots", "hotkeys", "hotkeys|",

@@ -149,11 +149,6 @@ bool IsRegularFile(const std::string& path) {
   return fs::is_regular_file(path, ignored);
 }
 
-bool IsSameFile(const std::string& a, const std::string& b) {
-  std::error_code ignored;
-  return fs::equivalent(a, b, ignored);
-}
-
 Result<std::vector<std::string>> ListDirectory(const std::string& path) {
   std::vector<std::string> names;
   std::error_code error;

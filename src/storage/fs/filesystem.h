@@ -55,10 +55,9 @@ std::string CanonicalPath(const std::string& path);
 
 // Returns false only if the name is known to be absent. A dangling link exists.
 bool Exists(const std::string& path);
-// These three functions follow symbolic links, and return false after an error.
+// Both functions follow symbolic links, and return false after an error.
 bool IsDirectory(const std::string& path);
 bool IsRegularFile(const std::string& path);
-bool IsSameFile(const std::string& a, const std::string& b);
 
 // Returns the names in ascending order.
 Result<std::vector<std::string>> ListDirectory(const std::string& path);

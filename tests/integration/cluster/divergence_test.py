@@ -47,7 +47,7 @@ def test_a_diverged_follower_stops_serving_until_it_is_repaired(start_cluster, t
     plant(follower)
     wait_state([follower], "diverged")
     assert error_of(follower.command("GET", "trigger")).startswith("LOADING")
-    assert error_of(follower.command("RAFT.BACKUP", "wrong"))
+    assert error_of(follower.command("RAFT.FETCH_BACKUP", 0))
     wait_until("the evidence is kept", lambda: has_evidence(follower))
     wait_until("the leader accepts writes", lambda: leader.ask("SET", "later", 1) == "OK")
 

@@ -8,7 +8,7 @@ from testing.cluster import STEADY, Cluster, wait_equal, wait_state
 from testing.ctl import ctl, succeeded
 from testing.exposition import health, scrape
 from testing.ports import free_port
-from testing.resp import RespError, ok
+from testing.resp import RespError, fetch_backup, ok
 from testing.server import Server
 from testing.wait import wait_until
 
@@ -93,8 +93,8 @@ def test_a_clone_takes_the_configured_password(start_node, tmp_path):
     ok(original.command("SET", "key", "kept"))
     with original.client() as client:
         ok(client.command("CONFIG", "SET", "requirepass", "stolen"))
-        ok(client.command("RAFT.BACKUP", "monday"))
-    clone = Cluster({"requirepass": "new", "restore-from": original.folder / "backups" / "monday"})
+        backup = fetch_backup(client, tmp_path / "monday")
+    clone = Cluster({"requirepass": "new", "restore-from": backup})
 
     def read(node, password):
         try:

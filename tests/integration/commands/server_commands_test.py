@@ -3,7 +3,7 @@ import time
 
 import pytest
 
-from testing.resp import as_dict, encode, error_of, info, ok, unanswered
+from testing.resp import encode, error_of, info, ok, pairs, unanswered
 from testing.server import FAULTS
 from testing.wait import wait_until
 
@@ -81,13 +81,10 @@ def test_shutdown_closes_the_connection_without_a_reply(node, client):
     node.expect_exit(0)
 
 
-def test_a_backup_reports_its_file_and_position(node, client):
+def test_a_backup_reports_its_position(node, client):
     ok(client.command("SET", "a", 1))
-    report = as_dict(client.command("RAFT.BACKUP", "monday"))
-    assert list(report) == ["path", "index", "term", "bytes"]
-    assert report["index"] > 0 and report["term"] == node.status()["term"]
-    assert report["bytes"] == (node.folder / report["path"]).stat().st_size
-    assert error_of(client.command("RAFT.BACKUP", "monday")).startswith("ERR backup failed: ")
+    report = pairs(ok(client.command("RAFT.FETCH_BACKUP", 0)))
+    assert report[b"index"] > 0 and report[b"term"] == node.status()["term"]
 
 
 def test_each_client_fetches_its_own_backup_up_to_a_limit(node):

@@ -2,14 +2,13 @@
 
 A restore refuses a file that is not a backup, and a directory that is not empty.
 """
-import pathlib
 import threading
 
 import pytest
 
 from testing.cluster import STEADY
 from testing.ctl import ctl, succeeded
-from testing.resp import RespError, as_dict, error_of, fetch_backup, ok
+from testing.resp import RespError, error_of, fetch_backup, ok
 from testing.server import LOG_ENGINES, Server
 from testing.wait import wait_until
 
@@ -50,13 +49,7 @@ class Load:
 
 def backup(server, path):
     with server.client() as client:
-        reply = client.command("RAFT.BACKUP", path)
-    assert not isinstance(reply, RespError), reply
-    report = {reply[i].decode(): reply[i + 1] for i in range(0, len(reply), 2)}
-    file = pathlib.Path(report["path"].decode())
-    assert file.stat().st_size == report["bytes"] > 0, report
-    assert report["index"] > 0 and report["term"] > 0, report
-    return file
+        return fetch_backup(client, path)
 
 
 def check_moment(client, at_least):
@@ -78,31 +71,20 @@ def args(request):
 
 
 def test_a_backup_under_load_is_consistent_and_restores(start_node, tmp_path, args):
-    folder = tmp_path / "backups"
-    with Server({**args, "storage.backup-dir": folder}, folder=tmp_path / "first") as node:
+    with Server(args, folder=tmp_path / "first") as node:
         with node.client() as client:
             client.command("SET", "large", "L" * 3_000_000)
         with Load(node) as load:
             wait_until("writes flow", lambda: min(load.acknowledged) > 200)
             before = list(load.acknowledged)
-            file = backup(node, "monday")
-            assert file == folder / "monday", file
+            file = backup(node, tmp_path / "monday")
             wait_until("writes go on", lambda: min(
                 a - b for a, b in zip(load.acknowledged, before)) > 50, 60)
         # The load has ended, so the next backup must equal the server's data.
-        second = backup(node, "tuesday")
+        second = tmp_path / "tuesday"
+        succeeded(ctl("backup", second, node=node))
         with node.client() as client:
             digest = client.command("DEBUG", "DIGEST")
-            refused = client.command("RAFT.BACKUP", "tuesday")
-            assert isinstance(refused, RespError) and "exists" in str(refused), refused
-            (folder / "link").symlink_to(tmp_path / "elsewhere")
-            refused = client.command("RAFT.BACKUP", "link")
-            assert isinstance(refused, RespError) and "exists" in str(refused), refused
-            # A client can neither choose the folder nor overwrite one of the server's files.
-            for name in ("../outside", tmp_path / "outside", "a/b", ".hidden", "..", "", "x\0y", "x" * 201):
-                refused = client.command("RAFT.BACKUP", name)
-                assert isinstance(refused, RespError) and "plain file name" in str(refused), (name, refused)
-            assert sorted(f.name for f in folder.iterdir()) == ["link", "monday", "tuesday"]
             refused = client.command("RAFT.FETCH_BACKUP", 5)
             assert isinstance(refused, RespError) and "start again at 0" in str(refused), refused
             fetch_backup(client, tmp_path / "fetched")
@@ -133,7 +115,7 @@ def test_a_backup_under_load_is_consistent_and_restores(start_node, tmp_path, ar
 def test_a_damaged_or_missing_backup_is_refused(tmp_path, start_node, args):
     node = start_node(args)
     assert node.command("DEBUG", "POPULATE", 10_000, "key", 300) == "OK"
-    content = bytearray(backup(node, "monday").read_bytes())
+    content = bytearray(backup(node, tmp_path / "monday").read_bytes())
     (tmp_path / "cut").write_bytes(content[:-1])
     content[len(content) // 2] ^= 1
     (tmp_path / "damaged").write_bytes(content)
@@ -143,12 +125,12 @@ def test_a_damaged_or_missing_backup_is_refused(tmp_path, start_node, args):
         assert [file.name for file in refusing.folder.iterdir()] in ([], ["kiwi.lock"])
 
 
-def test_a_backup_of_a_lagging_follower_holds_all_acknowledged_writes(start_cluster, start_node):
+def test_a_backup_of_a_lagging_follower_holds_all_acknowledged_writes(start_cluster, start_node, tmp_path):
     cluster = start_cluster(STEADY | {"fault.enabled": "yes", "raft.leader-wait-ms": 30_000})
     leader, follower = cluster.leader(), cluster.followers()[0]
     ok(follower.command("FAULT.INJECT", "delay", 300, "from", leader.id))
     ok(leader.command("SET", "acknowledged", 1))
-    file = as_dict(ok(follower.command("RAFT.BACKUP", "monday")))["path"]
+    file = backup(follower, tmp_path / "monday")
     assert start_node({"restore-from": file}).command("GET", "acknowledged") == b"1"
 
 
@@ -162,13 +144,12 @@ def test_an_isolated_node_saves_its_data_only_on_request(start_cluster, start_no
     ok(isolated.command("FAULT.INJECT", "partition"))
     wait_until("the majority takes a write", lambda: other.ask("SET", "acknowledged", 1) == "OK")
 
-    for command, code in [(("RAFT.BACKUP", "monday"), "TRYAGAIN"), (("RAFT.FETCH_BACKUP", 0), "TRYAGAIN"),
+    for command, code in [(("RAFT.FETCH_BACKUP", 0), "TRYAGAIN"),
                           (("SYNC",), "NOMASTERLINK"), (("PSYNC", "?", -1), "NOMASTERLINK"),
                           (("SAVE",), "ERR cannot save"), (("BGSAVE",), "ERR cannot save")]:
         assert error_of(isolated.command(*command)).startswith(code), command
     file = tmp_path / "backup"
     assert ctl("--timeout", 1, "backup", file, node=isolated).returncode != 0 and not file.exists()
 
-    ok(isolated.command("RAFT.BACKUP", "monday", "STALE"))
     succeeded(ctl("backup", "--stale", file, node=isolated))
     assert start_node({"restore-from": file}).command("KEYS", "*") == [b"serving"]

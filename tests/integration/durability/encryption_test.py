@@ -18,7 +18,7 @@ from testing.exposition import scrape, value
 from testing.keys import KEY_FILE, NONE, key_id, new_key, write_keys
 from testing.ports import free_port
 from testing.replication import follow as follow_as_replica
-from testing.resp import RespError, as_dict, error_of, info, ok
+from testing.resp import RespError, error_of, info, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.server import FAULTS, LOG_ENGINES, Server
 from testing.shards import await_state
@@ -89,11 +89,9 @@ def test_files_show_keys_and_values_only_without_encryption(tmp_path, start_node
     assert found_in(files_of(node.folder).values(), words) == (set() if encrypted else words)
 
     check_filled(node.start())
-    written = as_dict(ok(node.command("RAFT.BACKUP", "monday")))["path"]
-    succeeded(ctl("backup", tmp_path / "fetched", node=node))
-    for backup in (written, tmp_path / "fetched"):
-        with open(backup, "rb") as file:
-            assert found_in([file.read()], words) == (set() if encrypted else words)
+    backup = tmp_path / "backup"
+    succeeded(ctl("backup", backup, node=node))
+    assert found_in([backup.read_bytes()], words) == (set() if encrypted else words)
 
 
 def test_a_redis_replica_gets_the_data_of_an_encrypted_node(tmp_path, start_node, reference):

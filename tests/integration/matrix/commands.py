@@ -20,7 +20,7 @@ DIGEST = "0123456789abcdef"
 
 LEFT_OUT = {
     "monitor", "psync", "quit", "sync",  # These end the exchange of one reply for each request.
-    "bgrewriteaof", "pfselftest", "raft.backup", "raft.checkpoint", "save",  # These take long and have their own tests.
+    "bgrewriteaof", "pfselftest", "raft.checkpoint", "save",  # These take long and have their own tests.
     "raft.rotate_key",  # It needs a node with keys.
     "shard|init",  # It would turn the cluster into a shard for all later cells.
 }

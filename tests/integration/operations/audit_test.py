@@ -239,8 +239,6 @@ def test_the_file_can_be_renamed_or_deleted():
 
 def test_a_path_that_is_unfit_stops_the_start(tmp_path):
     assert "log.audit-file" in Server({"log.audit-file": tmp_path}).refused_start()
-    among_backups = Server({"log.audit-file": tmp_path / "audit", "storage.backup-dir": tmp_path})
-    assert "outside storage.backup-dir" in among_backups.refused_start()
 
 
 def test_a_line_names_all_that_changed_or_counts_it():

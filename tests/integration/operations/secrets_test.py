@@ -14,7 +14,6 @@ from testing.ctl import LocalCluster, ctl, ctl_command, succeeded
 from testing.ports import free_port
 from testing.resp import ok
 from testing.server import LOG_ENGINES, ConfiguredServer, Server
-from testing.wait import wait_until
 
 SECRET = "hush"  # Every secret of these tests contains this word.
 
@@ -127,7 +126,6 @@ def test_files_are_private(backend, tmp_path):
                      "raft.port": free_port(), "raft.bootstrap": "yes"}) as node:
             ok(node.command("SET", "a", 1))
             ok(node.command("SAVE"))
-            wait_until("the node has written a backup", lambda: isinstance(node.command("RAFT.BACKUP", "a"), list))
             succeeded(ctl("backup", top / "fetched", node=node))
         succeeded(ctl("salvage", top / "data", top / "salvaged", "--log-dir", top / "log"))
     assert {path: oct(path.stat().st_mode) for path in top.rglob("*") if path.stat().st_mode & 0o077} == {}

@@ -23,10 +23,7 @@ namespace kiwi::datadir {
 namespace {
 
 namespace fs = std::filesystem;
-using backup::BackupInfo;
-using backup::BackupPath;
 using backup::StageClone;
-using backup::WriteBackup;
 using Digest = std::array<uint8_t, 20>;
 
 constexpr size_t kChunkBytes = 32 << 10;
@@ -374,12 +371,22 @@ TEST_P(SnapshotCrash, DivergenceEvidenceAndMarkSurviveCheckpoints) {
 
 // --- backups ---
 
+// Writes the last checkpoint into a file, as kiwi-ctl backup does. Returns the checkpoint's index.
+raft::LogIndex SaveBackup(SnapshotKeeper& snapshots, const std::string& path) {
+  const std::unique_ptr<raft::SnapshotReader> reader = snapshots.OpenBackup(kChunkBytes).value();
+  std::string bytes;
+  for (;;) {
+    const std::string chunk = reader->Read(bytes.size()).value();
+    if (chunk.empty()) break;
+    bytes += chunk;
+  }
+  std::ofstream(path, std::ios::binary) << bytes;
+  return reader->meta().index;
+}
+
 TEST_P(SnapshotCrash, ABackupRestoresIntoANewDataDirectory) {
   const std::string file = dir_.Child("backup");
-  const BackupInfo info = WriteBackup(sender_->snapshots(), file).value();
-  EXPECT_EQ(info.index, 500u);
-  EXPECT_EQ(info.bytes, fs::file_size(file));
-  EXPECT_EQ(WriteBackup(sender_->snapshots(), file).status().code(), StatusCode::kInvalidArgument);
+  EXPECT_EQ(SaveBackup(sender_->snapshots(), file), 500u);
 
   const Status restored = Stage(file);
   ASSERT_TRUE(restored.ok()) << restored.ToString();
@@ -399,7 +406,7 @@ TEST_P(SnapshotCrash, ABackupRestoresIntoANewDataDirectory) {
 
 TEST_P(SnapshotCrash, ADamagedBackupIsRefusedAndLeavesTheDirectoryEmpty) {
   const std::string file = dir_.Child("backup");
-  ASSERT_TRUE(WriteBackup(sender_->snapshots(), file).ok());
+  SaveBackup(sender_->snapshots(), file);
   std::ifstream in(file, std::ios::binary);
   const std::string whole((std::istreambuf_iterator<char>(in)), {});
   std::string flipped = whole;
@@ -414,16 +421,6 @@ TEST_P(SnapshotCrash, ADamagedBackupIsRefusedAndLeavesTheDirectoryEmpty) {
   }
   EXPECT_EQ(Stage(dir_.Child("none")).code(), StatusCode::kNotFound);
   EXPECT_TRUE(Stage(file).ok());
-}
-
-TEST(BackupPathTest, IsAPlainNameInTheFolder) {
-  EXPECT_EQ(BackupPath("backups", "monday").value(), "backups/monday");
-  for (const std::string& bad :
-       {std::string(), std::string("."), std::string(".."), std::string("../x"), std::string("a/b"),
-        std::string("/mnt/monday"), std::string("monday/"), std::string(".hidden"),
-        std::string("a\nb"), std::string(300, 'x')}) {
-    EXPECT_EQ(BackupPath("backups", bad).status().code(), StatusCode::kInvalidArgument) << bad;
-  }
 }
 
 INSTANTIATE_TEST_SUITE_P(Backends, SnapshotCrash,

@@ -18,16 +18,16 @@ TEST_F(RaftCommandTest, InvalidArgumentsAreRefused) {
   EXPECT_EQ(Do("RAFT.STATUS WORDS"), "-ERR syntax error");
 }
 
-// All RAFT commands reply through ReplyChange. RAFT.BACKUP does so with the result of CatchUp.
+// All RAFT commands reply through ReplyChange. RAFT.FETCH_BACKUP passes it the result of CatchUp.
 TEST_F(RaftCommandTest, StatusCodesBecomeErrorCodes) {
   server.keyspace.catch_up = {StatusCode::kNotLeader, "the leader is node 2 at h:1"};
-  EXPECT_EQ(Do("RAFT.BACKUP monday"), "-NOTLEADER the leader is node 2 at h:1");
+  EXPECT_EQ(Do("RAFT.FETCH_BACKUP 0"), "-NOTLEADER the leader is node 2 at h:1");
   server.keyspace.catch_up = {StatusCode::kBusy, "another change"};
-  EXPECT_EQ(Do("RAFT.BACKUP monday"), "-TRYAGAIN another change");
+  EXPECT_EQ(Do("RAFT.FETCH_BACKUP 0"), "-TRYAGAIN another change");
   server.keyspace.catch_up = {StatusCode::kAborted, "the leader has changed"};
-  EXPECT_EQ(Do("RAFT.BACKUP monday"), "-UNKNOWN the leader has changed");
+  EXPECT_EQ(Do("RAFT.FETCH_BACKUP 0"), "-UNKNOWN the leader has changed");
   server.keyspace.catch_up = {StatusCode::kNotFound, "no node 3"};
-  EXPECT_EQ(Do("RAFT.BACKUP monday"), "-ERR no node 3");
+  EXPECT_EQ(Do("RAFT.FETCH_BACKUP 0"), "-ERR no node 3");
 }
 
 }  // namespace

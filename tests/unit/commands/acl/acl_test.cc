@@ -95,6 +95,16 @@ TEST(AclRules, NamesOfCommandsAreChecked) {
   EXPECT_EQ(CommandRules(user.selectors[0]), std::vector<std::string>{"-@all"});
 }
 
+// Version 0.9 had RAFT.BACKUP, so its stored users and ACL files may name that command.
+TEST(AclRules, RulesMayNameADeletedCommand) {
+  const std::vector<std::string> rules = {"+raft.backup", "+raft.backup|monday", "+ping"};
+  AclUserRules decoded;
+  ASSERT_TRUE(DecodeUser(EncodeUser(UserOf(rules)), &decoded).ok());
+  EXPECT_EQ(decoded, UserOf(rules));
+  EXPECT_EQ(Refused(rules, {"PING"}), "");
+  EXPECT_EQ(Refused(rules, {"RAFT.FETCH_BACKUP", "0"}), "command raft.fetch_backup");
+}
+
 TEST(AclRules, RepeatedRulesDoNotPileUp) {
   AclUserRules user = NewUser({});
   for (int i = 0; i < 100; ++i) {

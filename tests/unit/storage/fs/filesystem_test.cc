@@ -5,6 +5,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <filesystem>
 #include <fstream>
 #include <string>
 #include <thread>
@@ -103,7 +104,7 @@ TEST_F(FilesystemTest, DirectoriesAreLinkedMovedAndRemovedWithTheirContents) {
   ASSERT_TRUE(CreateFile(dir_.Child("a/file"), "content").ok());
   ASSERT_TRUE(LinkAll(dir_.Child("a"), dir_.Child("b")).ok());
   ASSERT_TRUE(Move(dir_.Child("b"), dir_.Child("c")).ok());
-  EXPECT_TRUE(IsSameFile(dir_.Child("a/file"), dir_.Child("c/file")));
+  EXPECT_TRUE(std::filesystem::equivalent(dir_.Child("a/file"), dir_.Child("c/file")));
   EXPECT_TRUE(RemoveAll(dir_.Child("a")).ok());
   EXPECT_TRUE(RemoveAll(dir_.Child("a/file")).ok());
   EXPECT_EQ(NamesIn(dir_.path()), Names{"c"});
