@@ -26,6 +26,7 @@
 #include "request/request_path.h"
 #include "request/session_state.h"
 #include "request/thread_state.h"
+#include "request/transaction_steps.h"
 
 namespace kiwi::request {
 
@@ -338,11 +339,16 @@ size_t Applier::PrefetchRecords(std::string_view records) {
 
 Status Applier::ReplayTransaction(ApplyPosition& position, const raft::TransactionRecord& record) {
   keyspace::StripeSet stripes;
-  std::vector<const Command*> resolved;
+  std::vector<TransactionStep> steps;
+  steps.reserve(record.command_count);
   for (size_t i = 0; i < record.command_count; ++i) {
-    resolved.push_back(FindWrite(record.commands[i]));
-    if (resolved.back() == nullptr) continue;
-    stripes.Merge(CommandTable::Stripes(*resolved.back(), record.commands[i].args));
+    const raft::CommandRecord& logged = record.commands[i];
+    const Command* const write = FindWrite(logged);
+    steps.push_back({.logged = true,
+                     .write = write,
+                     .args = logged.args,
+                     .db = static_cast<int64_t>(logged.db)});
+    if (write != nullptr) stripes.Merge(CommandTable::Stripes(*write, logged.args));
   }
   for (const raft::WatchedKey& watch : record.watches) stripes.AddKey(watch.key);
   if (MustLeave()) return WouldWait();
@@ -353,36 +359,16 @@ Status Applier::ReplayTransaction(ApplyPosition& position, const raft::Transacti
   const uint64_t seed = CommandSeed(position.seed, ordinal);
   if (!bans_.empty() && !bans_.Refusal(CallsOf(reader_)).empty()) return {};
   watch_.BeginRecord(ordinal, kExecName);
-  RunTransaction(record, resolved, position.access, seed);
+  if (CheckTransaction(*keyspace_, position.access, record.watches, steps) ==
+      TransactionVerdict::kRun) {
+    RunTransaction(*keyspace_, position.access, seed, steps, [&](size_t i, const auto& run_write) {
+      ReplyWriter reply = DiscardedReply();
+      if (steps[i].write != nullptr) run_write(reply, &unread_, /*client_id=*/0);
+      return true;
+    });
+  }
   watch_.EndRecord();
   return {};
-}
-
-void Applier::RunTransaction(const raft::TransactionRecord& record,
-                             std::span<const Command* const> resolved,
-                             const keyspace::AccessContext& access, uint64_t seed) {
-  for (const raft::WatchedKey& watch : record.watches) {
-    if (WatchedKeyChanged(*keyspace_, access, watch)) return;
-  }
-  commands::TransactionEstimate estimate(*keyspace_, access);
-  for (size_t i = 0; i < resolved.size(); ++i) {
-    const raft::CommandRecord& write = record.commands[i];
-    if (resolved[i] == nullptr) continue;
-    if (!estimate.Add(*resolved[i], write.args, static_cast<int64_t>(write.db))) return;
-  }
-  commands::Budget budget(*keyspace_);
-  for (size_t i = 0; i < resolved.size(); ++i) {
-    if (resolved[i] == nullptr) continue;
-    ReplyWriter reply = DiscardedReply();
-    CallHandler(*keyspace_, *resolved[i],
-                {.args = record.commands[i].args,
-                 .db = static_cast<int64_t>(record.commands[i].db),
-                 .access = access,
-                 .seed = CommandSeed(seed, i),
-                 .deferred = &unread_,
-                 .budget = &budget},
-                reply);
-  }
 }
 
 // Validates against the entry's feature level, so that nodes with different builds skip the same commands.

@@ -168,10 +168,6 @@ class Applier final : public raft::StateMachine {
   void ServeBlocked(Batch* cause);
   bool RemoveKeys(ApplyPosition& position, Batch& batch);
   Status ReplayTransaction(ApplyPosition& position, const raft::TransactionRecord& record);
-  // `resolved[i]` is the table row of record.commands[i], or null if that command cannot run.
-  void RunTransaction(const raft::TransactionRecord& record,
-                      std::span<const commands::Command* const> resolved,
-                      const keyspace::AccessContext& access, uint64_t seed);
 
   keyspace::Keyspace* const keyspace_;
   keyspace::Checkpointer* const checkpointer_;

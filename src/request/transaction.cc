@@ -7,7 +7,6 @@
 #include "base/numbers.h"
 #include "base/random.h"
 #include "base/thresholds.h"
-#include "keyspace/slot_states.h"
 #include "request/command_kind.h"
 
 namespace kiwi::request {
@@ -117,14 +116,18 @@ void Transaction::NoteExpired(keyspace::Keyspace& keyspace,
   }
 }
 
-void Transaction::AppendRecord(std::string* out) const {
-  if (!queue.has_write()) return;
+std::vector<raft::WatchedKey> Transaction::WatchedKeys() const {
   std::vector<raft::WatchedKey> watched;
   watched.reserve(watches.size());
   for (const Watch& watch : watches) watched.push_back(watch.Record());
+  return watched;
+}
+
+void Transaction::AppendRecord(std::string* out) const {
+  if (!queue.has_write()) return;
   size_t writes = 0;
   for (const auto& queued : queue.commands()) writes += queued.is_write();
-  raft::AppendTransactionHeader(watched, writes, out);
+  raft::AppendTransactionHeader(WatchedKeys(), writes, out);
   for (const auto& queued : queue.commands()) {
     if (!queued.is_write()) continue;
     raft::AppendCommandBody(static_cast<uint64_t>(queued.db), queued.LoggedArgs(), out);
@@ -144,16 +147,6 @@ Transaction MultiState::Take() {
 
 uint64_t CommandSeed(uint64_t seed, uint64_t ordinal) {
   return Random(seed ^ (ordinal * 0x9e3779b97f4a7c15ULL)).Next();
-}
-
-bool WatchedKeyChanged(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
-                       const raft::WatchedKey& watch) {
-  // The number of databases may have shrunk since WATCH.
-  if (watch.db >= static_cast<uint64_t>(keyspace.databases())) return true;
-  // A key counts as changed if its slot is not on this shard now, because another shard may have changed it.
-  if (keyspace.slots().hides(KeySlot(watch.key))) return true;
-  const keyspace::Db db(keyspace, static_cast<int>(watch.db), access);
-  return db.ChangedSince(watch.key, watch.index, watch.existed);
 }
 
 }  // namespace kiwi::request

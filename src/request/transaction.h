@@ -128,6 +128,8 @@ struct Transaction {
   // Reports to `access.due` the expiring keys that the reads and watches will meet. The caller
   // holds all of Stripes().
   void NoteExpired(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access) const;
+  // Returns the watches in the form of the log record. The result points into `watches`.
+  std::vector<raft::WatchedKey> WatchedKeys() const;
   // Appends the log record of the transaction's writes to `out`. Appends nothing if there are none.
   void AppendRecord(std::string* out) const;
 };
@@ -153,10 +155,5 @@ struct MultiState : Transaction {
 // Returns the random seed for write number `ordinal` of an entry or transaction. It is the same on
 // every node.
 uint64_t CommandSeed(uint64_t seed, uint64_t ordinal);
-
-// Returns true if the key has changed between WATCH and `access`. The caller holds the key's
-// stripe. All nodes use this function, so they reach the same decision.
-bool WatchedKeyChanged(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
-                       const raft::WatchedKey& watch);
 
 }  // namespace kiwi::request

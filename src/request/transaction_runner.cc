@@ -7,11 +7,11 @@
 
 #include "commands/core/budget.h"
 #include "commands/core/cluster_mode.h"
-#include "commands/core/handler_call.h"
 #include "keyspace/slot_states.h"
 #include "request/apply_watch.h"
 #include "request/errors.h"
 #include "request/thread_state.h"
+#include "request/transaction_steps.h"
 
 namespace kiwi::request {
 
@@ -23,14 +23,21 @@ using resp::ReplyWriter;
 
 namespace {
 
-// Returns true if the writes fit the apply budget. Must agree with Applier::RunTransaction, which sees only the writes.
-bool FitsBudget(const QueuedCommands& queue, keyspace::Keyspace& keyspace,
-                const AccessContext& access) {
-  commands::TransactionEstimate estimate(keyspace, access);
-  return std::ranges::all_of(queue.commands(), [&](const QueuedCommands::Queued& queued) {
-    return !queued.is_write() || commands::IsAlwaysAffordable(*queued.command) ||
-           estimate.Add(*queued.command, queued.Args(), queued.db);
-  });
+// Returns one step for each queued command. The steps point into `storage`, which must be empty.
+std::vector<TransactionStep> StepsOfQueue(const QueuedCommands& queue,
+                                          std::vector<std::vector<std::string_view>>* storage) {
+  std::vector<TransactionStep> steps(queue.size());
+  if (queue.has_write()) storage->reserve(queue.size());
+  for (size_t i = 0; i < queue.size(); ++i) {
+    const QueuedCommands::Queued& queued = queue.commands()[i];
+    if (!queued.is_write()) continue;
+    const commands::Args args = storage->emplace_back(queued.LoggedArgs());
+    steps[i] = {.logged = true,
+                .write = commands::CommandTable::Get().Find(args),
+                .args = args,
+                .db = queued.db};
+  }
+  return steps;
 }
 
 }  // namespace
@@ -193,35 +200,41 @@ void TransactionRunner::Run(Batch& batch, const Request& exec, const AccessConte
   session.multi.executing = true;
   CommandRecorder::Scope scope(recorder_, batch, Call::Of(batch, exec), reply.buffer());
   scope.NoteQueue(&exec.transaction->queue);
-  const auto changed = [&](const Watch& watch) {
-    return WatchedKeyChanged(*keyspace_, access, watch.Record());
-  };
-  if (!refusal.empty()) {
-    reply.Error(refusal);
-  } else if (std::ranges::any_of(exec.transaction->watches, changed)) {
-    reply.NullArray();
-  } else if (!FitsBudget(exec.transaction->queue, *keyspace_, access)) {
-    reply.Error(commands::kTransactionOverBudget);
+  if (refusal.empty()) {
+    std::vector<std::vector<std::string_view>> logged_args;
+    const std::vector<TransactionStep> steps = StepsOfQueue(exec.transaction->queue, &logged_args);
+    switch (CheckTransaction(*keyspace_, access, exec.transaction->WatchedKeys(), steps)) {
+      case TransactionVerdict::kRun:
+        RunAndReply(batch, exec, steps, access, seed, reply);
+        break;
+      case TransactionVerdict::kWatchedKeyChanged:
+        reply.NullArray();
+        break;
+      case TransactionVerdict::kOverBudget:
+        reply.Error(commands::kTransactionOverBudget);
+        break;
+    }
   } else {
-    RunCommands(batch, exec, access, seed, reply);
+    reply.Error(refusal);
   }
   scope.Finish(exec.transaction->queue.has_write() ? access.log_index : 0);
   session.multi.executing = false;
   session.login.EndExec();
 }
 
-void TransactionRunner::RunCommands(Batch& batch, const Request& exec, const AccessContext& access,
-                                    uint64_t seed, ReplyWriter& reply) {
+void TransactionRunner::RunAndReply(Batch& batch, const Request& exec,
+                                    std::span<const TransactionStep> steps,
+                                    const AccessContext& access, uint64_t seed,
+                                    ReplyWriter& reply) {
   SessionState& session = batch.session();
   const QueuedCommands& queue = exec.transaction->queue;
   const HoldingStripes holding;
   const size_t begin = reply.buffer().size();
   const size_t parts = batch.outcome.deferred.parts();
-  uint64_t writes = 0;
-  commands::Budget budget(*keyspace_);
 
   reply.Array(queue.size());
-  for (const QueuedCommands::Queued& queued : queue.commands()) {
+  RunTransaction(*keyspace_, access, seed, steps, [&](size_t i, const auto& run_write) {
+    const QueuedCommands::Queued& queued = queue.commands()[i];
     const std::vector<std::string_view> args = queued.Args();
     const Call call{*queued.command, args, queued.db, exec.tracked};
     // Commands that scan all keys reply at once. A deferred scan may have to start over, which a transaction cannot do.
@@ -234,16 +247,7 @@ void TransactionRunner::RunCommands(Batch& batch, const Request& exec, const Acc
     } else if (queued.is_write() || call.command.Is(Special::kUnwatch)) {
       CommandRecorder::Scope scope(recorder_, batch, call, reply.buffer());
       if (queued.is_write()) {
-        const std::vector<std::string_view> logged = queued.LoggedArgs();
-        CallHandler(*keyspace_, *commands::CommandTable::Get().Find(logged),
-                    {.args = logged,
-                     .db = queued.db,
-                     .access = access,
-                     .seed = CommandSeed(seed, writes++),
-                     .client_id = session.id(),
-                     .deferred = deferred,
-                     .budget = &budget},
-                    reply);
+        run_write(reply, deferred, session.id());
       } else {
         reply.Ok();  // EXEC has checked and dropped the watches already.
       }
@@ -254,13 +258,12 @@ void TransactionRunner::RunCommands(Batch& batch, const Request& exec, const Acc
                                          : reads_->Run(batch, call, access, deferred, reply);
     }
 
-    if (!session.CheckReplyBytes(reply.buffer().size() - begin)) {
-      // The client is disconnected, but the remaining writes happen, as they do on the other nodes.
-      batch.outcome.deferred.TakeBack(parts);
-      reply.buffer().resize(begin);
-      if (!queue.has_write()) return;
-    }
-  }
+    if (session.CheckReplyBytes(reply.buffer().size() - begin)) return true;
+    // The client is disconnected, but the remaining writes happen, as they do on the other nodes.
+    batch.outcome.deferred.TakeBack(parts);
+    reply.buffer().resize(begin);
+    return queue.has_write();
+  });
 }
 
 }  // namespace kiwi::request

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -17,6 +18,8 @@
 #include "request/script_runner.h"
 
 namespace kiwi::request {
+
+struct TransactionStep;
 
 // The class is thread-safe. Only the owner of a batch may pass it in.
 class TransactionRunner {
@@ -53,8 +56,8 @@ class TransactionRunner {
   Step ExecuteExec(Batch& batch, Request& request);
   Step RunReadOnly(Batch& batch, Request& request);
   Step Log(Batch& batch, Request& request);
-  void RunCommands(Batch& batch, const Request& exec, const keyspace::AccessContext& access,
-                   uint64_t seed, resp::ReplyWriter& reply);
+  void RunAndReply(Batch& batch, const Request& exec, std::span<const TransactionStep> steps,
+                   const keyspace::AccessContext& access, uint64_t seed, resp::ReplyWriter& reply);
   Step AnswerStatus(Batch& batch, Request& request, std::string_view error = {});
 
   keyspace::Keyspace* const keyspace_;

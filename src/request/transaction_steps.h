@@ -1,0 +1,65 @@
+// Decides whether a transaction runs, and runs its commands. Every transaction passes through this
+// file, so all nodes apply the same writes with the same seeds and the same budget.
+//
+// The client's node builds the steps from the queued commands, which include the reads, and sends
+// the replies (TransactionRunner). Other nodes build them from the log record, which holds only the
+// writes, and discard the replies (Applier). The caller holds the stripes of the transaction.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+
+#include "commands/core/budget.h"
+#include "commands/core/handler_call.h"
+#include "raft/node/entry_codec.h"
+#include "request/transaction.h"
+
+namespace kiwi::request {
+
+// One command of a transaction. A step that is not in the log record keeps the default values.
+struct TransactionStep {
+  bool logged = false;
+  const commands::Command* write = nullptr;  // Null if the logged command is invalid.
+  commands::Args args = {};                  // The logged form.
+  int64_t db = 0;
+};
+
+enum class TransactionVerdict : uint8_t { kRun, kWatchedKeyChanged, kOverBudget };
+
+// Decides whether the transaction runs. The decision depends only on its log record and the keys.
+TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
+                                    const keyspace::AccessContext& access,
+                                    std::span<const raft::WatchedKey> watches,
+                                    std::span<const TransactionStep> steps);
+
+// Runs a transaction that has passed CheckTransaction. `seed` is the seed of its log record.
+//
+// Calls `visit(index, run_write)` for each step in order. If the step has a write, `visit` must call
+// `run_write(reply, deferred, client_id)` exactly once. `visit` returns false to skip the remaining
+// steps, which only a transaction without writes may do.
+template <typename Visit>
+void RunTransaction(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
+                    uint64_t seed, std::span<const TransactionStep> steps, const Visit& visit) {
+  commands::Budget budget(keyspace);
+  uint64_t ordinal = 0;  // The step's position in the log record.
+  for (size_t i = 0; i < steps.size(); ++i) {
+    const TransactionStep& step = steps[i];
+    const auto run_write = [&](resp::ReplyWriter& reply, commands::DeferredReply* deferred,
+                               uint64_t client_id) {
+      commands::CallHandler(keyspace, *step.write,
+                            {.args = step.args,
+                             .db = step.db,
+                             .access = access,
+                             .seed = CommandSeed(seed, ordinal),
+                             .client_id = client_id,
+                             .deferred = deferred,
+                             .budget = &budget},
+                            reply);
+    };
+    if (!visit(i, run_write)) return;
+    if (step.logged) ++ordinal;
+  }
+}
+
+}  // namespace kiwi::request
