@@ -1,6 +1,8 @@
 #include "base/hash.h"
 
 #include <isa-l/crc.h>
+#include <isa-l/crc64.h>
+#include <openssl/crypto.h>
 #include <openssl/sha.h>
 #include <xxhash.h>
 
@@ -132,48 +134,10 @@ uint32_t ExtendCrc32c(uint32_t crc, std::string_view bytes) {
 
 // --- CRC-64 ---
 
-namespace {
-
-constexpr uint64_t kReflectedPolynomial = 0x95ac9329ac4bc9b5ULL;  // 0xad93d23594c935a9, reflected
-
-using Table = std::array<std::array<uint64_t, 256>, 8>;
-
-// kTables[k][b] is the contribution of byte b when k more bytes follow it.
-constexpr Table MakeTables() {
-  Table tables{};
-  for (size_t b = 0; b < 256; ++b) {
-    uint64_t crc = b;
-    for (int bit = 0; bit < 8; ++bit) crc = (crc >> 1) ^ (crc & 1 ? kReflectedPolynomial : 0);
-    tables[0][b] = crc;
-  }
-  for (size_t k = 1; k < 8; ++k) {
-    for (size_t b = 0; b < 256; ++b) {
-      const uint64_t crc = tables[k - 1][b];
-      tables[k][b] = (crc >> 8) ^ tables[0][crc & 0xff];
-    }
-  }
-  return tables;
-}
-
-constexpr Table kTables = MakeTables();
-
-}  // namespace
-
 uint64_t Crc64Jones(std::string_view bytes, uint64_t before) {
-  uint64_t crc = before;
-  while (bytes.size() >= 8) {
-    uint64_t word;
-    std::memcpy(&word, bytes.data(), 8);
-    crc ^= word;
-    uint64_t next = 0;
-    for (size_t k = 0; k < 8; ++k) next ^= kTables[7 - k][(crc >> (8 * k)) & 0xff];
-    crc = next;
-    bytes.remove_prefix(8);
-  }
-  for (const char c : bytes) {
-    crc = (crc >> 8) ^ kTables[0][(crc ^ static_cast<unsigned char>(c)) & 0xff];
-  }
-  return crc;
+  // ISA-L inverts the CRC on entry and on exit, and Redis does not.
+  const auto* const data = reinterpret_cast<const unsigned char*>(bytes.data());
+  return ~crc64_jones_refl(~before, data, bytes.size());
 }
 
 // --- SHA-1 ---
@@ -191,6 +155,15 @@ std::string Sha1Hex(std::string_view bytes) {
     hex.push_back(kDigits[byte & 0xf]);
   }
   return hex;
+}
+
+// --- secrets ---
+
+bool SameSecret(std::string_view given, std::string_view secret) {
+  // If the lengths differ, compare `given` with itself, which takes the same time.
+  const bool same_size = given.size() == secret.size();
+  const char* const other = same_size ? secret.data() : given.data();
+  return CRYPTO_memcmp(given.data(), other, given.size()) == 0 && same_size;
 }
 
 }  // namespace kiwi

@@ -49,7 +49,7 @@ uint32_t ExtendCrc32c(uint32_t crc, std::string_view bytes);
 // --- CRC-64 ---
 //
 // CRC-64 with the Jones polynomial (reflected, no inversion), which Redis appends to DUMP payloads.
-// Kiwi's own records use the faster Checksum64.
+// ISA-L computes it. Kiwi's own records use Checksum64.
 
 // `before` is the CRC of the preceding bytes.
 uint64_t Crc64Jones(std::string_view bytes, uint64_t before = 0);
@@ -60,5 +60,11 @@ uint64_t Crc64Jones(std::string_view bytes, uint64_t before = 0);
 
 // Returns the digest as 40 lower-case hex digits.
 std::string Sha1Hex(std::string_view bytes);
+
+// --- secrets ---
+
+// Compares with libcrypto, in a time that depends only on the length of `given`. Timing therefore
+// reveals neither the content nor the length of `secret`.
+bool SameSecret(std::string_view given, std::string_view secret);
 
 }  // namespace kiwi

@@ -2,6 +2,7 @@
 
 #include <arpa/inet.h>
 #include <microhttpd.h>
+#include <openssl/evp.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -14,6 +15,7 @@
 #include <thread>
 #include <utility>
 
+#include "base/hash.h"
 #include "base/mutex.h"
 #include "base/thread.h"
 
@@ -23,38 +25,21 @@ namespace kiwi::monitoring {
 
 namespace {
 
-bool SameInConstantTime(std::string_view given, std::string_view secret) {
-  unsigned char difference = given.size() == secret.size() ? 0 : 1;
-  for (size_t i = 0; i < given.size(); ++i) {
-    const char expected = secret.empty() ? '\0' : secret[i % secret.size()];
-    difference |= static_cast<unsigned char>(given[i] ^ expected);
-  }
-  return difference == 0;
-}
-
-int Base64Digit(char c) {
-  if (c >= 'A' && c <= 'Z') return c - 'A';
-  if (c >= 'a' && c <= 'z') return c - 'a' + 26;
-  if (c >= '0' && c <= '9') return c - '0' + 52;
-  if (c == '+') return 62;
-  return c == '/' ? 63 : -1;
-}
-
+// Decodes Base64, whose padding is optional. Returns nullopt if `text` has any other character
+// outside the alphabet.
 std::optional<std::string> DecodeBase64(std::string_view text) {
-  while (!text.empty() && text.back() == '=') text.remove_suffix(1);
-  std::string out;
-  uint32_t bits = 0;
-  int count = 0;
-  for (const char c : text) {
-    const int digit = Base64Digit(c);
-    if (digit < 0) return std::nullopt;
-    bits = (bits << 6) | static_cast<uint32_t>(digit);
-    count += 6;
-    if (count >= 8) {
-      count -= 8;
-      out.push_back(static_cast<char>((bits >> count) & 0xFF));
-    }
-  }
+  while (text.ends_with('=')) text.remove_suffix(1);
+  // OpenSSL would take '=' for a zero digit at any position.
+  if (text.find('=') != std::string_view::npos) return std::nullopt;
+  std::string padded(text);
+  padded.resize((text.size() + 3) / 4 * 4, 'A');  // OpenSSL decodes only groups of four digits.
+  std::string out(padded.size() / 4 * 3, '\0');
+  const int size = EVP_DecodeBlock(reinterpret_cast<unsigned char*>(out.data()),
+                                   reinterpret_cast<const unsigned char*>(padded.data()),
+                                   static_cast<int>(padded.size()));
+  // A shorter result means that OpenSSL has skipped characters, such as blanks, at either end.
+  if (std::cmp_not_equal(size, out.size())) return std::nullopt;
+  out.resize(text.size() * 3 / 4);  // Drops the bytes that stand for the padding.
   return out;
 }
 
@@ -73,17 +58,16 @@ bool Authorized(const Credentials& credentials, std::string_view header) {
   if (credentials.empty()) return true;
   bool right = false;
   if (const auto token = AfterScheme(header, "bearer")) {
-    for (const std::string& secret : credentials.tokens)
-      right |= SameInConstantTime(*token, secret);
+    for (const std::string& secret : credentials.tokens) right |= SameSecret(*token, secret);
   }
   if (const auto basic = AfterScheme(header, "basic")) {
     const std::string pair = DecodeBase64(*basic).value_or("");
     const size_t colon = pair.find(':');
     if (colon == std::string::npos) return false;
     for (const std::string& password : credentials.passwords)
-      right |= SameInConstantTime(pair, credentials.user + ":" + password);
+      right |= SameSecret(pair, credentials.user + ":" + password);
     for (const std::string& token : credentials.tokens)
-      right |= SameInConstantTime(std::string_view(pair).substr(colon + 1), token);
+      right |= SameSecret(std::string_view(pair).substr(colon + 1), token);
   }
   return right;
 }

@@ -9,6 +9,7 @@
 #include "base/build.h"
 #include "base/clock.h"
 #include "base/glob.h"
+#include "base/hash.h"
 #include "base/metrics/report.h"
 #include "base/random.h"
 #include "clients/sentinel/commands.h"
@@ -129,8 +130,8 @@ void SentinelSession::OnClosed(net::Connection&, const Status&) {
 
 bool SentinelSession::LogIn(std::string_view user, std::string_view password) {
   const bool known = user == acl::kDefaultUser;
-  const bool accepted =
-      known && (!HasPassword() || acl::HashPassword(password) == identity_->password_hash);
+  const bool accepted = known && (!HasPassword() || SameSecret(acl::HashPassword(password),
+                                                               identity_->password_hash));
   logged_in_ |= accepted;
   const int64_t now_ms = SystemClock().MonotonicNs() / 1'000'000;
   connection_->Suspend(identity_->logins->Count(SourceOf(connection_->fd()), accepted, now_ms));

@@ -34,14 +34,6 @@ AclUserRules RulesOf(std::string_view name, const std::string& text) {
 
 uint64_t DigestOf(const std::string* text) { return text == nullptr ? 0 : Checksum64(*text); }
 
-// Compares in constant time, so that timing does not reveal where the hashes differ.
-bool SameHash(std::string_view a, std::string_view b) {
-  if (a.size() != b.size()) return false;
-  unsigned char difference = 0;
-  for (size_t i = 0; i < a.size(); ++i) difference |= static_cast<unsigned char>(a[i] ^ b[i]);
-  return difference == 0;
-}
-
 std::vector<std::string> SelectorRules(const AclUser& user, size_t index, AclForm form) {
   const AclSelectorRules& selector = user.rules.selectors[index];
   std::vector<std::string> rules = KeyPatternRules(selector, form);
@@ -56,7 +48,7 @@ std::vector<std::string> SelectorRules(const AclUser& user, size_t index, AclFor
 
 bool AclUser::Accepts(std::string_view password_hash) const {
   bool right = rules.nopass;
-  for (const std::string& hash : rules.passwords) right |= SameHash(hash, password_hash);
+  for (const std::string& hash : rules.passwords) right |= SameSecret(password_hash, hash);
   return rules.on && right;
 }
 

@@ -1,12 +1,12 @@
 #include "raft/transport/handshake.h"
 
-#include <openssl/crypto.h>
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
 #include <openssl/rand.h>
 
 #include "base/check.h"
 #include "base/coding.h"
+#include "base/hash.h"
 
 namespace kiwi::raft {
 namespace {
@@ -22,11 +22,6 @@ std::string DrawNonce() {
                         static_cast<int>(nonce.size())) == 1,
              "cannot get random numbers from the operating system");
   return nonce;
-}
-
-// Compares in constant time.
-bool Equal(std::string_view a, std::string_view b) {
-  return a.size() == b.size() && CRYPTO_memcmp(a.data(), b.data(), a.size()) == 0;
 }
 
 }  // namespace
@@ -100,14 +95,15 @@ Result<std::string_view> Handshake::ReadProven(const Frame& frame) {
   const std::string_view mac = frame.payload.substr(content.size());
   const Side writer = side_ == Side::kDialer ? Side::kListener : Side::kDialer;
   if (secret_ != nullptr) {
-    if (Equal(mac, Mac(*secret_, writer, frame.type, frame.kind, wanted_, content))) return content;
+    if (SameSecret(mac, Mac(*secret_, writer, frame.type, frame.kind, wanted_, content)))
+      return content;
     return Refused("the peer has another raft.secret");
   }
   // Try all combinations without stopping at a match, so that timing reveals nothing.
   const NodeId self = wanted_;
   for (const std::string& secret : secrets_) {
     for (const NodeId wanted : {self, kNoNode}) {
-      if (!Equal(mac, Mac(secret, writer, frame.type, frame.kind, wanted, content))) continue;
+      if (!SameSecret(mac, Mac(secret, writer, frame.type, frame.kind, wanted, content))) continue;
       secret_ = &secret;
       wanted_ = wanted;
     }

@@ -45,5 +45,28 @@ TEST(KeySlotTest, HashTagDecidesAtAnyPosition) {
   }
 }
 
+TEST(Crc64, HasTheKnownCheckValue) {
+  EXPECT_EQ(Crc64Jones("123456789"), 0xe9c6d914c4b8d9caULL);
+  EXPECT_EQ(Crc64Jones(""), 0u);
+}
+
+TEST(Crc64, ContinuesAtAnyPosition) {
+  std::string bytes;
+  for (int i = 0; i < 1000; ++i) bytes.push_back(static_cast<char>(i % 251));
+  for (size_t split = 0; split <= bytes.size(); ++split) {
+    const uint64_t head = Crc64Jones(bytes.substr(0, split));
+    ASSERT_EQ(Crc64Jones(bytes.substr(split), head), 0x530f3f630e88e45bULL) << split;
+  }
+}
+
+TEST(SameSecretTest, NeedsEqualBytesAndLength) {
+  EXPECT_TRUE(SameSecret("secret", "secret"));
+  EXPECT_TRUE(SameSecret("", ""));
+  for (const char* wrong : {"", "secre", "secrets", "Secret", "secreT", "secretsecret"}) {
+    EXPECT_FALSE(SameSecret(wrong, "secret")) << wrong;
+    EXPECT_FALSE(SameSecret("secret", wrong)) << wrong;
+  }
+}
+
 }  // namespace
 }  // namespace kiwi

@@ -43,6 +43,17 @@ TEST(Authorized, AcceptsBasicUserAndPassword) {
       << "an empty password is none";
 }
 
+TEST(Authorized, RejectsMalformedBase64) {
+  const Credentials credentials{.user = "a", .passwords = {"b", "b@", "b@@"}};
+  for (const char* right : {"Basic YTpi", "Basic YTpiQA==", "Basic YTpiQA", "Basic YTpiQEA="}) {
+    EXPECT_TRUE(Authorized(credentials, right)) << right;
+  }
+  for (const char* wrong : {"Basic YTpiQ=A", "Basic YTpi----", "Basic YTpi    ", "Basic YT pi",
+                            "Basic \t\t\t\tYTpi", "Basic YTpi\xff", "Basic ===="}) {
+    EXPECT_FALSE(Authorized(credentials, wrong)) << wrong;
+  }
+}
+
 TEST(Addresses, OnlyLoopbackIsUnreachableFromOutside) {
   for (const char* inside : {"127.0.0.1", "127.3.2.1", "::1"}) {
     EXPECT_FALSE(ReachableFromOutside(inside)) << inside;

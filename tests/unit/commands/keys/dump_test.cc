@@ -76,11 +76,6 @@ class DumpTest : public CommandTest {
   }
 };
 
-TEST(Crc64, HasTheKnownCheckValue) {
-  EXPECT_EQ(Crc64Jones("123456789"), 0xe9c6d914c4b8d9caULL);
-  EXPECT_EQ(Crc64Jones(""), 0u);
-}
-
 TEST_F(DumpTest, PayloadsOfRedisAreRestored) {
   EXPECT_EQ(Restore(kHello), "OK");
   EXPECT_EQ(Run("get r"), "\"hello\"");
