@@ -67,7 +67,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "All running nodes of {{ $labels.job }} refuse clients"
-          description: "They are blank, waiting, behind or barred. Their /health tells why, and what to do."
+          description: "Each is uninitialized, waiting, needs-recovery or fenced. Its /health says why, and what to do."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinonodeserves'
 
       # A node that goes from one of these states to the next keeps its alert.

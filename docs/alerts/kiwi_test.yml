@@ -84,13 +84,13 @@ tests:
     promql_expr_test:
       - {expr: 'count_over_time(ALERTS{alertstate="firing"}[3m])', eval_time: 3m}
 
-  - name: One node stays out of service, another only briefly; all nodes of a shard wait; a spare is blank
+  - name: One node stays out of service, another only briefly; all nodes of a shard wait; a spare is uninitialized
     interval: 15s
     input_series:
       - *monitored
       - {series: 'kiwi_node_state{job="kiwi", instance="a", state="serving"}', values: '1x4 0x12'}
-      - {series: 'kiwi_node_state{job="kiwi", instance="a", state="blank"}', values: '0x4 1x4 0x7'}
-      - {series: 'kiwi_node_state{job="kiwi", instance="a", state="barred"}', values: '0x9 1x7'}
+      - {series: 'kiwi_node_state{job="kiwi", instance="a", state="uninitialized"}', values: '0x4 1x4 0x7'}
+      - {series: 'kiwi_node_state{job="kiwi", instance="a", state="fenced"}', values: '0x9 1x7'}
       - {series: 'kiwi_node_state{job="kiwi", instance="b", state="serving"}', values: '1x4 0x3 1x8'}
       - {series: 'kiwi_node_state{job="kiwi", instance="c", state="serving"}', values: '1x17'}
       - {series: 'kiwi_node_state{job="kiwi-2", instance="d", state="serving"}', values: '1x4 0x12'}
@@ -110,7 +110,7 @@ tests:
               <<: &out_of_service
                 description: The node refuses clients. Its /health explains why, and what to do.
                 runbook_url: docs/guides/runbooks.md#kiwinodeoutofservice
-              summary: a of kiwi is barred
+              summary: a of kiwi is fenced
           - exp_labels: {severity: warning, job: kiwi-2, instance: d}
             exp_annotations: {<<: *out_of_service, summary: d of kiwi-2 is waiting}
 

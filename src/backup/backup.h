@@ -22,9 +22,9 @@
 
 namespace kiwi::backup {
 
-// Restores a backup or an archive into the datadir::StagedFile of a blank data directory, from which the next start
-// founds a new cluster. Unless `users` is null, it takes precedence over the restored users. Returns kInvalidArgument
-// if the directory has data. After any error the directory is still blank.
+// Restores a backup or an archive into the datadir::StagedFile of an empty data directory, from which the next start
+// bootstraps a new cluster. Unless `users` is null, it takes precedence over the restored users. Returns
+// kInvalidArgument if the directory has data. After any error the directory is still uninitialized.
 Status StageClone(const request::EngineOptions& options, const RestoreSource& source,
                   const acl::AclUserTable* users, Clock* clock);
 

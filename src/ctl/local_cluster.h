@@ -16,7 +16,7 @@ struct LocalClusterOptions {
   std::string dir = "kiwi-cluster";
   size_t shards = 0;  // 0 for a cluster without shards.
   size_t nodes = 0;   // Per shard. With 0, `ports` decides, or else there are three.
-  // Starts blank nodes, which can become another shard of the cluster in `dir`.
+  // Starts uninitialized nodes, which can become another shard of the cluster in `dir`.
   bool extra = false;
   // The client port of each node, or only the first of consecutive ports. A node's raft port is its client
   // port + 10000, and its metrics port is its client port + 9000.

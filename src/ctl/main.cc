@@ -47,10 +47,10 @@ namespace kiwi::ctl {
 namespace {
 
 constexpr char kHelpFooter[] =
-    "Run kiwi-ctl SUBCOMMAND --help for its arguments. Flags may stand anywhere on the line.\n"
-    "The flags above, except --yes, also come from the environment: KIWI_CTL_NODE, KIWI_CTL_TLS=1, "
+    "Run kiwi-ctl SUBCOMMAND --help for its arguments. Flags may appear in any position.\n"
+    "The flags above, except --yes, can be set in the environment: KIWI_CTL_NODE, KIWI_CTL_TLS=1, "
     "...\n"
-    "Exit codes: 0 done, 1 refused, 2 unknown whether the command took effect.";
+    "Exit codes: 0 success, 1 refused, 2 outcome unknown (the command may have taken effect).";
 constexpr char kSubcommandFooter[] =
     "kiwi-ctl --help lists the global flags, such as --node, --json and --yes.\n";
 
@@ -132,23 +132,23 @@ Preview PreviewSkipPoison(const Value& status, const Words& args) {
 
 constexpr int kMany = 64;
 constexpr Forwarder kRaftForwarders[] = {
-    {"add", "Make a blank node a new member", "RAFT.NODE ADD", Recipient::kLeader,
+    {"add", "Add an uninitialized node as a new member", "RAFT.NODE ADD", Recipient::kLeader,
      "ID RAFT-HOST:PORT [CLIENT-HOST:PORT]", 2, 3, PreviewAdd},
-    {"join", "Make --node, which must be blank, a member of a cluster", "RAFT.CLUSTER JOIN",
+    {"join", "Join --node, which must be uninitialized, to a cluster", "RAFT.CLUSTER JOIN",
      Recipient::kGivenNode, "RAFT-HOST:PORT...", 1, kMany, PreviewJoin},
-    {"address", "Set the new raft address of an unreachable member", "RAFT.NODE ADDRESS",
+    {"address", "Change the Raft address of an unreachable member", "RAFT.NODE ADDRESS",
      Recipient::kLeader, "ID RAFT-HOST:PORT", 2, 2},
-    {"promote", "Make a learner a voter now", "RAFT.NODE PROMOTE", Recipient::kLeader, "ID [force]",
-     1, 2, PreviewPromote},
+    {"promote", "Promote a learner to voter immediately", "RAFT.NODE PROMOTE", Recipient::kLeader,
+     "ID [force]", 1, 2, PreviewPromote},
     {"remove", "Remove a member permanently", "RAFT.NODE REMOVE", Recipient::kLeader, "ID [force]",
      1, 2, PreviewRemove},
-    {"transfer", "Make another member the leader", "RAFT.TRANSFER_LEADER", Recipient::kLeader,
-     "[ID]", 0, 1},
+    {"transfer", "Transfer leadership to another member", "RAFT.TRANSFER_LEADER",
+     Recipient::kLeader, "[ID]", 0, 1},
     {"checkpoint", "Write a checkpoint on --node and compact its log", "RAFT.CHECKPOINT",
      Recipient::kGivenNode},
     {"unban", "Lift the ban on the call of a skipped poison record", "RAFT.UNBAN",
      Recipient::kLeader, "INDEX:RECORD", 1, 1},
-    {"load-users", "Replace the users of all nodes by the aclfile of --node", "ACL LOAD",
+    {"load-users", "Replace the users on all nodes with the aclfile of --node", "ACL LOAD",
      Recipient::kGivenNode, "", 0, 0, PreviewLoadUsers},
 };
 constexpr Forwarder kSkipPoison = {"", "", "RAFT.SKIP_POISON", Recipient::kLeader, "",
@@ -157,24 +157,24 @@ constexpr Forwarder kFaultForwarders[] = {
     {"inject", "Inject a fault", "FAULT.INJECT", Recipient::kGivenNode, "KIND [ARGUMENT...]", 1,
      kMany},
     {"list", "Show the active faults", "FAULT.LIST", Recipient::kGivenNode},
-    {"clear", "End one fault or all faults", "FAULT.CLEAR", Recipient::kGivenNode, "[ID]", 0, 1},
+    {"clear", "Clear one fault or all faults", "FAULT.CLEAR", Recipient::kGivenNode, "[ID]", 0, 1},
     {"log", "Show the history of faults", "FAULT.LOG", Recipient::kGivenNode, "[COUNT]", 0, 1},
 };
 constexpr Forwarder kShardForwarders[] = {
-    {"drain", "Mark a shard that is to give up its slots, or take that back", "SHARD DRAIN",
+    {"drain", "Mark a shard to be drained of its slots, or cancel that", "SHARD DRAIN",
      Recipient::kAllShards, "ID [cancel]", 1, 2},
 };
 constexpr Forwarder kBalancerForwarders[] = {
-    {"on", "Let the balancer carry out its plans", "SHARD BALANCER ON", Recipient::kAllShards},
-    {"off", "Stop the balancer; a running migration goes on", "SHARD BALANCER OFF",
+    {"on", "Start the balancer", "SHARD BALANCER ON", Recipient::kAllShards},
+    {"off", "Stop the balancer; a running migration continues", "SHARD BALANCER OFF",
      Recipient::kAllShards},
     {"plan", "Show what the balancer would do next", "SHARD PLAN", Recipient::kAllShards},
 };
 constexpr Forwarder kSpareForwarders[] = {
-    {"add", "Offer a running, empty node as a spare", "SHARD SPARE ADD", Recipient::kAllShards,
-     "RAFT-HOST:PORT", 1, 1},
-    {"remove", "Withdraw a spare", "SHARD SPARE REMOVE", Recipient::kAllShards, "RAFT-HOST:PORT", 1,
-     1},
+    {"add", "Register a running, uninitialized node as a spare", "SHARD SPARE ADD",
+     Recipient::kAllShards, "RAFT-HOST:PORT", 1, 1},
+    {"remove", "Unregister a spare", "SHARD SPARE REMOVE", Recipient::kAllShards, "RAFT-HOST:PORT",
+     1, 1},
     {"list", "Show the spares", "SHARD SPARE LIST", Recipient::kAllShards},
 };
 
@@ -340,8 +340,8 @@ void AddTlsFlags(CLI::App* app, const std::string& prefix, TlsFlags* flags) {
     app->add_option(prefix + name, *value, help)->option_text(text)->take_last();
   };
   add("cacert", &flags->cacert, "FILE", "Trust these CAs instead of the system's");
-  add("cert", &flags->cert, "FILE", "Show this certificate");
-  add("key", &flags->key, "FILE", "The certificate's key; KIWI_CTL_KEY_PASS has its password");
+  add("cert", &flags->cert, "FILE", "Present this client certificate");
+  add("key", &flags->key, "FILE", "Private key for the certificate (password: $KIWI_CTL_KEY_PASS)");
   add("sni", &flags->sni, "NAME", "Expect this name in certificates instead of the host");
   app->add_flag(prefix + "insecure", flags->insecure, "Accept any certificate; only for tests");
 }
@@ -498,7 +498,7 @@ class CommandLine {
     app_.add_flag("--tls", tls_, "Connect to Kiwi with TLS");
     AddTlsFlags(&app_, "--", &tls_flags_);
     app_.add_option("--timeout", timeout_s_,
-                    "Retry this long while no node accepts a command (default 30)")
+                    "How long to retry while no node accepts a command (default 30)")
         ->option_text("SECONDS")
         ->check(CLI::Range(1, 86'400))
         ->take_last();
@@ -522,12 +522,11 @@ class CommandLine {
   }
 
   void AddCompletion() {
-    CLI::App* const command =
-        Add(&app_, "completion", "Print a script that completes subcommands and flags", [this] {
-          const std::string script = BashCompletion(app_);
-          Print(script, {{"script", script}});
-          return 0;
-        });
+    CLI::App* const command = Add(&app_, "completion", "Print a shell completion script", [this] {
+      const std::string script = BashCompletion(app_);
+      Print(script, {{"script", script}});
+      return 0;
+    });
     command->add_option("shell", "The shell")
         ->option_text("bash")
         ->check(CLI::IsMember({"bash"}))
@@ -542,7 +541,7 @@ class CommandLine {
         [this] { return ShowStatus(connection_, only_own_shard_, &SystemClock()); });
     status->footer(
         "Exit codes: 0 healthy, 3 degraded, 1 down (some writes cannot commit) or unreachable.");
-    status->add_flag("--local", only_own_shard_, "Show and judge only the shard of --node");
+    status->add_flag("--local", only_own_shard_, "Report only on the shard of --node");
 
     CLI::App* const trace = Add(&app_, "trace", "Show the steps of traced requests on all nodes",
                                 [this] { return ExitCode(ShowTrace(connection_, trace_id_)); });
@@ -573,23 +572,25 @@ class CommandLine {
       DirectoryClient directory(connection_, &SystemClock());
       return ExitCode(reshard(&directory));
     });
-    command->add_flag("--dry-run", dry_run_, "Show the plan, and change nothing");
-    command->footer("You may interrupt this command, and run it again.");
+    command->add_flag("--dry-run", dry_run_, "Show the plan without changing anything");
+    command->footer("It is safe to interrupt this command and run it again.");
     return command;
   }
 
   void AddShardAdd(CLI::App* group) {
     CLI::App* const add = AddResharding(
-        group, "add", "Make a shard of blank nodes, and move slots there",
+        group, "add", "Create a shard from uninitialized nodes and move slots to it",
         [this](DirectoryClient* d) { return AddShard(d, shard_nodes_, !no_rebalance_, dry_run_); });
-    add->add_option("nodes", shard_nodes_, "The raft addresses of all its nodes")->required();
-    add->add_flag("--no-rebalance", no_rebalance_, "Leave it to the balancer to move slots")
+    add->add_option("nodes", shard_nodes_, "The Raft addresses of all nodes of the new shard")
+        ->required();
+    add->add_flag("--no-rebalance", no_rebalance_,
+                  "Do not move slots now; leave that to the balancer")
         ->excludes("--dry-run");
   }
 
   void AddShardRemove(CLI::App* group) {
     CLI::App* const remove =
-        AddResharding(group, "remove", "Move all slots away from a shard, and remove it",
+        AddResharding(group, "remove", "Move all slots off a shard and remove it",
                       [this](DirectoryClient* d) -> Status {
                         if (shard_id_ != shards::kNoShard)
                           return RemoveShard(d, shard_id_, dry_run_, yes_);
@@ -600,7 +601,7 @@ class CommandLine {
                         return RemoveShardAt(d, node, dry_run_, yes_);
                       });
     CLI::Option* const id = remove->add_option("id", shard_id_, "The number of the shard");
-    remove->add_option("--at", shard_node_, "Remove the shard that has this node, if there is one")
+    remove->add_option("--at", shard_node_, "Remove the shard that contains this node, if any")
         ->option_text("RAFT-HOST:PORT")
         ->excludes(id);
   }
@@ -649,28 +650,31 @@ class CommandLine {
         ->add_option("--secret-file", raft_.secret_file,
                      "The nodes' raft.secret (default: $KIWI_RAFT_SECRET[_FILE])")
         ->option_text("FILE");
-    command->add_flag("--plain-raft", raft_.plain, "Use no TLS on raft ports, despite --cert");
+    command->add_flag("--plain-raft", raft_.plain,
+                      "Do not use TLS on Raft ports, even with --cert");
     command->footer(
-        "With tls-cluster, give --cert, --key and --cacert of a node.\n"
-        "You may interrupt this command, and run it again.");
+        "If tls-cluster is enabled, pass a node's certificate with --cert, --key and --cacert.\n"
+        "It is safe to interrupt this command and run it again.");
     command->preparse_callback([this](size_t) { uses_raft_ports_ = true; });
     return command;
   }
 
   void AddCreateAndReplace() {
-    CLI::App* const create =
-        AddOnRaftPorts("create", "Make a cluster of blank nodes, unless they form one", [this] {
+    CLI::App* const create = AddOnRaftPorts(
+        "create", "Bootstrap a cluster from uninitialized nodes, if none exists", [this] {
           return RunOffline([this] { return CreateCluster(raft_, file_, record_only_); });
         });
     create
         ->add_option("--record", file_,
-                     "Keep the founding record here; while it exists, no other is made")
+                     "Save the bootstrap record here, to prevent a second bootstrap")
         ->option_text("FILE");
-    create->add_flag("--record-only", record_only_, "Write that file, and change no node")
+    create
+        ->add_flag("--record-only", record_only_,
+                   "Only write the record file; do not change any node")
         ->needs("--record");
 
     CLI::App* const replace =
-        Add(&app_, "replace", "Bar a member's disk, and give its place to another", [this] {
+        Add(&app_, "replace", "Fence a member's disk and replace it with a new one", [this] {
           const Status one = AnnounceShard(connection_);
           return ExitCode(one.ok() ? ReplaceMember(connection_, args_, yes_) : one);
         });
@@ -682,7 +686,7 @@ class CommandLine {
 
   void AddRecover() {
     CLI::App* const command = AddOnRaftPorts(
-        "recover", "Go on after a loss, or go back to a backup; shows a plan first", [this] {
+        "recover", "Recover from quorum or data loss, or roll back to a backup", [this] {
           if (!poison_position_.empty())
             return ExitCode(Forward(connection_, kSkipPoison, {poison_position_}, yes_));
           recover_.yes = yes_ && recover_.plan.empty();
@@ -693,26 +697,30 @@ class CommandLine {
       return command->add_option(name, value, help)->option_text(text)->allow_extra_args(false);
     };
     add("--shard", recover_.shard, "N", "Recover only this shard");
-    add("--lost", recover_.lost, "N", "Go on although this shard does not answer; may be repeated");
-    add("--from", recover_.from, "PATH", "Go back to this backup or archive; may be repeated");
+    add("--lost", recover_.lost, "N",
+        "Continue although this shard is unreachable; may be repeated");
+    add("--from", recover_.from, "PATH", "Roll back to this backup or archive; may be repeated");
     add("--until-index", recover_.until_index, "INDEX[:RECORD]", "Stop before this command")
         ->needs("--from");
     add("--until-time", recover_.until_time, "TIME", "Stop before a time like 2026-03-01T12:00:00Z")
         ->needs("--from");
-    command->add_flag("--keep-ttl", recover_.keep_ttl, "Give keys the time to live they had left")
+    command
+        ->add_flag("--keep-ttl", recover_.keep_ttl,
+                   "Give keys the TTL that remained at the restore point")
         ->needs("--from");
-    add("--from-node", recover_.from_node, "ID", "Go on with the data of this member")
+    add("--from-node", recover_.from_node, "ID", "Recover from the data of this member")
         ->excludes("--from");
-    command->add_flag("--empty", recover_.empty, "Go on without keys")
+    command->add_flag("--empty", recover_.empty, "Recover with an empty keyspace")
         ->excludes("--from", "--from-node");
     add("--set-password-file", recover_.password_file, "FILE",
         "Give the default user this password, and delete all other users");
-    add("--generation", recover_.generation, "N", "End only this generation, and no later one")
+    add("--generation", recover_.generation, "N",
+        "Refuse to recover a generation later than this one")
         ->check(CLI::Range(1, 10'000));
     command->add_flag("--waive", recover_.waive, "Let a shard serve without its witness")
         ->excludes("--from", "--from-node", "--empty", "--set-password-file");
 
-    add("--plan", recover_.plan, "HASH", "Carry out the plan if it has this hash; overrides --yes");
+    add("--plan", recover_.plan, "HASH", "Run the plan only if it has this hash; overrides --yes");
     add("--skip-poison", poison_position_, "INDEX:RECORD",
         "Skip the record at which the cluster is stuck")
         ->excludes("--from", "--from-node", "--empty", "--set-password-file", "--waive")
@@ -732,26 +740,30 @@ class CommandLine {
       command->footer("docs/guides/encryption.md describes the whole procedure.");
       return command;
     };
-    add_command("create", "Write a key file with a new key, unless it has keys", CreateKeyFile);
-    CLI::App* const add = add_command("add", "Put a new key first, for rotate-key", AddKeys);
+    add_command("create", "Create a key file with a new key, unless it already has keys",
+                CreateKeyFile);
+    CLI::App* const add =
+        add_command("add", "Add a new key as the first key, for use by rotate-key", AddKeys);
     CLI::Option* const named =
-        add->add_option("id", key_.names, "Take none, or the file's key with this id, instead")
+        add->add_option("id", key_.names,
+                        "Instead of a new key, use the file's key with this id, or none")
             ->expected(1);
-    add->add_option("--from", key_.from, "Take the keys of this file instead")
+    add->add_option("--from", key_.from, "Add the keys of this file instead of a new key")
         ->option_text("FILE")
         ->excludes(named);
-    add->add_flag("--decrypt-only", key_.decrypt_only, "Put the keys last");
+    add->add_flag("--decrypt-only", key_.decrypt_only,
+                  "Add the keys last, so that they only decrypt");
     CLI::App* const retire = add_command(
         "retire", "Move keys that no member needs to FILE.retired",
         [this](const KeyOptions& key) { return RetireKeys(key, connection_, &SystemClock()); });
-    retire->add_option("id", key_.names, "The keys (default: all but the first)");
+    retire->add_option("id", key_.names, "The keys to retire (default: all but the first)");
     retire
         ->add_option("--keep-for", key_.keep_for,
                      "Refuse if these backups, archives or data directories need the keys")
         ->option_text("PATH...");
     add_command("list", "Show the ids of the keys", ListKeyFile);
 
-    Add(&app_, "rotate-key", "Rewrite the data of --node under the first key of its key file",
+    Add(&app_, "rotate-key", "Re-encrypt the data of --node with the first key in its key file",
         [this] { return ExitCode(RotateKey(connection_, &SystemClock())); });
   }
 
@@ -763,11 +775,12 @@ class CommandLine {
       });
     });
     backup
-        ->add_option("file", backup_.path, "A new file on this machine, or a new folder for shards")
+        ->add_option("file", backup_.path,
+                     "A new local file, or a new directory for a sharded cluster")
         ->required();
     backup->add_flag("--local", backup_.local, "Save only the shard of --node, into a file");
     backup->add_flag("--stale", backup_.stale,
-                     "Save what the node has, although it may lack acknowledged writes");
+                     "Back up the node's data even if it may lack acknowledged writes");
     AddKeyOptions(backup);
 
     CLI::App* const restore = Add(&app_, "restore", "Start a clone from a backup or an archive",
@@ -775,23 +788,24 @@ class CommandLine {
     restore->add_option("file", file_, "The backup, or the directory of the archive")->required();
     restore->add_option("dir", dir_, "A new data directory")->required();
     restore->footer(
-        "All words after DIR go to kiwi-server, among them:\n"
+        "All arguments after DIR are passed to kiwi-server, for example:\n"
         "  --until-index INDEX[:RECORD]  Stop before this command of the archive\n"
         "  --until-time TIME             Stop before this time, such as 2026-03-01T12:00:00Z\n"
-        "  --keep-ttl                    Give keys the time to live that they had left then");
+        "  --keep-ttl                    Give keys the TTL that remained at the restore point");
   }
 
   void AddArchive() {
     CLI::App* const command =
-        Add(&app_, "archive", "Keep backups and all later writes, to restore any moment", [this] {
-          return WithKeys([this] {
-            if (const Status one = AnnounceShard(connection_); !one.ok()) return ExitCode(one);
-            archiver_.cluster = connection_;
-            archiver_.keys = source_.keys;
-            return Archive(archiver_);
-          });
-        });
-    command->add_option("dir", archiver_.dir, "The archive, on this machine")->required();
+        Add(&app_, "archive", "Archive backups and all later writes for point-in-time recovery",
+            [this] {
+              return WithKeys([this] {
+                if (const Status one = AnnounceShard(connection_); !one.ok()) return ExitCode(one);
+                archiver_.cluster = connection_;
+                archiver_.keys = source_.keys;
+                return Archive(archiver_);
+              });
+            });
+    command->add_option("dir", archiver_.dir, "The local directory of the archive")->required();
     const auto add_duration = [command](const char* name, int64_t* seconds, const char* help) {
       const std::map<std::string, int64_t> units = {
           {"s", 1}, {"m", 60}, {"h", 3600}, {"d", 86'400}};
@@ -802,7 +816,7 @@ class CommandLine {
     };
     add_duration("--backup-every", &archiver_.backup_every_s,
                  "Take a backup this often (default 24h)");
-    add_duration("--retain", &archiver_.retain_s, "Keep each moment this long (default 7d)");
+    add_duration("--retain", &archiver_.retain_s, "How far back a restore can reach (default 7d)");
     command
         ->add_option("--poll-ms", archiver_.poll_ms, "Fetch new entries this often (default 1000)")
         ->option_text("MS")
@@ -826,7 +840,7 @@ class CommandLine {
 
   void AddOffline() {
     constexpr char kEither[] = "The data directory of a stopped node, or a backup";
-    AddOnFiles("check", "Look for damage in a data directory, a backup or an archive",
+    AddOnFiles("check", "Check a data directory, a backup or an archive for corruption",
                "The data directory of a stopped node, a backup, or an archive", [this] {
                  return IsBackupFolder(source_.path) ? CheckBackupFolder(source_.path, source_.keys)
                                                      : CheckData(source_);
@@ -835,34 +849,35 @@ class CommandLine {
     CLI::App* const log = AddOnFiles(
         "log", "List the commands in an archive or in the log of a stopped node",
         "The archive or the data directory", [this] { return ListLog(source_, filter_); });
-    log->add_option("--from", filter_.from, "Begin with this entry")->option_text("INDEX");
-    log->add_option("--to", filter_.to, "End with this entry")->option_text("INDEX");
-    log->add_option("--from-time", filter_.from_time, "Begin at this time in UTC")
+    log->add_option("--from", filter_.from, "Start at this entry")->option_text("INDEX");
+    log->add_option("--to", filter_.to, "End at this entry")->option_text("INDEX");
+    log->add_option("--from-time", filter_.from_time, "Start at this time in UTC")
         ->option_text("TIME");
     log->add_option("--to-time", filter_.to_time, "End at this time in UTC")->option_text("TIME");
-    log->add_option("--match", filter_.match, "Show only commands and scripts with this text")
+    log->add_option("--match", filter_.match,
+                    "Show only commands and scripts that contain this text")
         ->option_text("TEXT");
     log->add_option("--command", filter_.command, "Show only this command")->option_text("NAME");
-    log->add_flag("--whole", filter_.whole, "Do not shorten arguments");
+    log->add_flag("--whole", filter_.whole, "Do not truncate arguments");
 
     CLI::App* const salvage =
         AddOnFiles("salvage", "Make a backup of data that no node can load", kEither,
                    [this] { return Salvage(source_, drop_unloadable_keys_, file_); });
     salvage->add_option("file", file_, "The new backup")->required();
     salvage->add_flag("--drop-unloadable-keys", drop_unloadable_keys_,
-                      "Leave out the keys that check calls unloadable");
+                      "Omit the keys that kiwi-ctl check reports as unloadable");
     salvage->footer("docs/guides/salvage.md describes the whole procedure.");
   }
 
   void AddImport() {
-    CLI::App* const command = Add(&app_, "import", "Copy all data of Redis or Valkey", [this] {
+    CLI::App* const command = Add(&app_, "import", "Import all data from Redis or Valkey", [this] {
       import_.cluster = connection_;
       import_.yes = yes_;
       return Import(import_, &SystemClock());
     });
     CLI::Option* const source = command->add_option(
         "source", import_.source,
-        "redis[s]://[user:password@]host:port, an RDB file, an AOF or its folder");
+        "redis[s]://[user:password@]host:port, an RDB file, an AOF or its directory");
     command->add_flag("--cutover", import_.cutover,
                       "Catch up, pause the source's writes, compare, and watch the clients move");
     command->add_flag("--follow", import_.follow,
@@ -874,18 +889,21 @@ class CommandLine {
                    "Keep following while the source is unreachable")
         ->needs("--follow");
     command->add_flag("--flush", import_.flush, "Delete the keys in Kiwi first");
-    command->add_flag("--replace", import_.replace, "Overwrite keys that Kiwi has already");
-    command->add_flag("--keep-going", import_.keep_going, "List and skip what cannot be imported");
+    command->add_flag("--replace", import_.replace, "Overwrite keys that already exist in Kiwi");
+    command->add_flag("--keep-going", import_.keep_going,
+                      "Report and skip anything that cannot be imported");
     command->add_flag("--only-this-node", import_.only_this_node,
-                      "Leave out the other masters of a Redis Cluster");
+                      "Do not import the other masters of a Redis Cluster");
     command->add_flag("--skip-users", import_.skip_users, "Do not copy ACL users");
-    command->add_flag("--skip-compare", import_.skip_compare, "Do not compare the two sides");
+    command->add_flag("--skip-compare", import_.skip_compare,
+                      "Do not compare Kiwi's data with the source");
     command
         ->add_flag("--finish", import_.finish,
-                   "Only set the expiry times right after a killed import")
+                   "Only correct the expiry times left by a killed import")
         ->excludes(source, "--cutover", "--follow", "--flush");
     command
-        ->add_flag("--unpause", import_.unpause, "Only let the source take writes after a cutover")
+        ->add_flag("--unpause", import_.unpause,
+                   "Only resume writes on the source, to roll back a cutover")
         ->excludes("--cutover", "--follow", "--flush", "--finish");
     AddTlsFlags(command, "--source-", &source_tls_flags_);
     command->footer(
@@ -906,26 +924,25 @@ class CommandLine {
         Add(cluster, "create", "Run three nodes, or several shards, until Ctrl-C",
             [this] { return StartLocalCluster(local_, connection_.connect); });
     create->add_option("--dir", local_.dir, "Directory for data and logs")->capture_default_str();
-    CLI::Option* const shards =
-        create->add_option("--shards", local_.shards, "Spread the keys over so many shards")
-            ->option_text("COUNT")
-            ->check(CLI::Range(1, 32));
+    CLI::Option* const shards = create->add_option("--shards", local_.shards, "Number of shards")
+                                    ->option_text("COUNT")
+                                    ->check(CLI::Range(1, 32));
     create->add_option("--nodes", local_.nodes, "Nodes in the cluster or in each shard (default 3)")
         ->option_text("COUNT")
         ->check(CLI::Range(1, 9));
     create
         ->add_flag("--extra", local_.extra,
-                   "Run blank nodes from port 7101 on, to add to the shards in --dir")
+                   "Run uninitialized nodes (ports 7101 and up) to add as a shard")
         ->excludes(shards);
     create
         ->add_option("--ports", local_.ports,
-                     "All client ports, or the first with --shards, --nodes or --extra (7001)")
+                     "Client ports; only the first with --shards, --nodes or --extra (7001)")
         ->option_text("A,B,C")
         ->delimiter(',')
         ->check(CLI::Range(1, 55'535));
     create->add_flag("--tls", local_.tls, "Create a test CA, and use only TLS");
     create->add_option("--server", local_.server, "Path of kiwi-server");
-    create->footer("Arguments after -- go to every kiwi-server.");
+    create->footer("Arguments after -- are passed to every kiwi-server.");
   }
 
   CLI::App app_{"Operate a Kiwi cluster. kiwi-ctl finds the leader from any member.", "kiwi-ctl"};

@@ -83,7 +83,7 @@ Status Confirm(const std::string& plan, bool yes, const std::string& advice) {
   WriteNow(stderr, plan + "\n");
   if (yes) return {};
   if (isatty(STDIN_FILENO) == 1) {
-    WriteNow(stderr, "Type yes to go on: ");
+    WriteNow(stderr, "Type yes to continue: ");
     if (std::string answer; std::getline(std::cin, answer) && answer == "yes") return {};
   }
   return {StatusCode::kInvalidArgument, "nothing was changed; " + advice};

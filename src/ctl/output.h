@@ -40,7 +40,8 @@ void PrintNote(std::string_view line);
 
 // Asks for consent to a step that deletes data or lowers redundancy. `plan` says what will happen to which cluster,
 // and is always shown. Succeeds if `yes` is set or the operator types yes at a terminal; the error ends with `advice`.
-Status Confirm(const std::string& plan, bool yes, const std::string& advice = "add --yes to go on");
+Status Confirm(const std::string& plan, bool yes,
+               const std::string& advice = "add --yes to continue");
 
 inline constexpr int kExitFailed = 1;
 inline constexpr int kExitUnknown = 2;   // The command may have taken effect.

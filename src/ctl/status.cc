@@ -200,7 +200,9 @@ std::string NameOfOwner(const Topology& topology, const std::string& node_name) 
 // Returns why the node does not serve as a shard of this cluster, or an empty string.
 std::string ServiceFault(const Value& raft, const std::string& cluster_id) {
   const std::string& state = raft["state"].text;
-  if (state != "blank" && raft["cluster_id"].text != cluster_id)
+  // Version 0.9 reports an uninitialized node as "blank".
+  const bool uninitialized = state == "uninitialized" || state == "blank";
+  if (!uninitialized && raft["cluster_id"].text != cluster_id)
     return "another cluster answers at its address";
   return state == "serving" ? WriteFault(raft) : "it is " + state + "; see kiwi-ctl recover";
 }

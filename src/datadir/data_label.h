@@ -16,7 +16,7 @@
 //   complete               empty        any      the log is lost
 //   complete               not empty    any      open
 //
-// Then the log is opened. It must have the label's incarnation, and the state directory that it names must exist.
+// Then the log is opened. It must have the label's disk id, and the state directory that it names must exist.
 #pragma once
 
 #include <cstdint>
@@ -95,7 +95,7 @@ Result<DataLabel> ClaimData(const DataPlace& place);
 Status CheckKeys(const DataPlace& place, const DataLabel& label);
 // Returns kConfig if the configuration names another log folder than the one that was last used.
 Status CheckLogPath(const DataPlace& place, const DataLabel& label);
-// Returns an error unless `incarnation`, which was read from the opened log, equals the label's.
+// Returns an error unless `disk_id`, which was read from the opened log, equals the label's.
 Status CheckDiskId(const DataPlace& place, const DataLabel& label, uint64_t disk_id);
 // Sets the label's phase to kComplete, after which a missing log or state directory is an error and is not recreated.
 // Also stores the log's path.

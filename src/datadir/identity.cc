@@ -52,7 +52,7 @@ Result<Identity> ReadIdentity(const std::string& dir,
   } else if (identity.pending) {
     return text.ok() ? Status(StatusCode::kCorruption, path) : text.status().WithContext(path);
   } else {
-    // This keeps the incomplete ticket from being offered to other nodes.
+    // This keeps the incomplete join token from being offered to other nodes.
     identity.first_commit.reset();
   }
   return identity;
@@ -89,7 +89,7 @@ Status ClearForToken(const DataPlace& place, const Identity& identity) {
   // Quarantine only older data. Data that already have the new disk id are leftovers of an interrupted start.
   if (label.disk_id != identity.disk) {
     if (label.phase != DataLabel::Phase::kQuarantining)
-      KIWI_RETURN_IF_ERROR(BeginQuarantine(place, "the disk has taken a new ticket", &label));
+      KIWI_RETURN_IF_ERROR(BeginQuarantine(place, "the disk has taken a new join token", &label));
     KIWI_RETURN_IF_ERROR(MoveToQuarantine(place));
   }
   return RemoveData(place.dir, place.log_path);

@@ -1,5 +1,5 @@
 // Files that record a disk's membership in a cluster. The identity file holds the identity::JoinToken that admitted the
-// disk, and whether a recovery has barred it (docs/formats.md, "Identity"). The staged file is a backup from which a
+// disk, and whether a recovery has fenced it (docs/formats.md, "Identity"). The staged file is a backup from which a
 // cloned or recovered cluster can start. The caller must hold the directory's lock to change anything.
 #pragma once
 
@@ -23,10 +23,10 @@ inline constexpr char kIdentityFileName[] = "identity";
 
 struct Identity {
   uint64_t disk = 0;
-  std::optional<identity::JoinToken> token;  // A blank disk has none.
+  std::optional<identity::JoinToken> token;  // An uninitialized disk has none.
   raft::NodeId node_id = raft::kNoNode;
-  raft::NodeId configured_id = raft::kNoNode;  // raft.node-id when the ticket was taken.
-  bool pending = false;  // The next start must set up the data for the ticket.
+  raft::NodeId configured_id = raft::kNoNode;  // raft.node-id when the join token was taken.
+  bool pending = false;  // The next start must set up the data for the join token.
   std::optional<raft::LogIndex> first_commit;  // local commit index when the generation began
   uint64_t fenced_by = 0;
 
@@ -40,12 +40,13 @@ struct Identity {
   bool operator==(const Identity&) const = default;
 };
 
-// Returns the identity with which `node` restarts to become a member through `ticket`. Requires that identity::FindReservation
-// finds the node in the ticket.
+// Returns the identity with which `node` restarts to become a member through `token`. Requires that
+// identity::FindReservation finds the node in the join token.
 Identity IdentityFor(const identity::NodeView& node, raft::NodeId configured_id,
                      const identity::JoinToken& token);
 
-// Returns an empty identity if there is no file. kCorruption names the file. Without `keys`, JoinToken::commands is empty.
+// Returns an empty identity if there is no file. kCorruption names the file. Without `keys`, JoinToken::commands is
+// empty.
 Result<Identity> ReadIdentity(const std::string& dir,
                               const std::shared_ptr<const storage::Keyring>& keys = nullptr);
 // Writes the identity file, and encrypts JoinToken::commands in it, because they hold users and functions. Durable on
@@ -56,12 +57,12 @@ Status WriteIdentity(
 
 // Returns true if there is no data label, no state directory and no log at `place`.
 bool IsUninitialized(const DataPlace& place);
-// Empties `place` before a start carries out a pending identity::JoinToken. Data with another disk id than identity.disk
-// are moved to the quarantine (repair.h). Can be repeated after an interruption.
+// Empties `place` before a start carries out a pending identity::JoinToken. Data with another disk id than
+// identity.disk are moved to the quarantine (repair.h). Can be repeated after an interruption.
 Status ClearForToken(const DataPlace& place, const Identity& identity);
 
-// A backup that waits in the data directory to become the data of a cloned or recovered cluster (JoinToken::staged). Not
-// thread-safe. All methods wait for the disk.
+// A backup that waits in the data directory to become the data of a cloned or recovered cluster (JoinToken::staged).
+// Not thread-safe. All methods wait for the disk.
 class StagedFile {
  public:
   StagedFile(const std::string& data_dir, std::shared_ptr<const storage::Keyring> keys);

@@ -28,7 +28,7 @@ namespace kiwi::request {
 // --- the state of the node ---
 //
 // ClientGate refuses commands while the node is not serving (raft/identity/view.h). As in Redis, commands that need no data,
-// such as INFO and RAFT.STATUS, still pass: those with the flag `loading`, or, on a node that is barred from its
+// such as INFO and RAFT.STATUS, still pass: those with the flag `loading`, or, on a node that is fenced from its
 // cluster, those with the flag `stale`. The Authorizer may still refuse them.
 
 // The class is thread-safe.
@@ -57,7 +57,7 @@ class ClientGate {
   }
   // Returns the error reply for refused commands. Client libraries wait and retry after LOADING.
   std::string Error() const { return "LOADING " + condition().ToString(); }
-  // Returns true if a connection must be closed now, because it was opened before this node was barred from its
+  // Returns true if a connection must be closed now, because it was opened before this node was fenced from its
   // cluster. The client first gets kFarewellMs to receive the error. Both times are monotonic.
   bool EndsConnection(int64_t created_ms, int64_t now_ms) const {
     const int64_t fenced_ms = fenced_ms_.load(std::memory_order_relaxed);

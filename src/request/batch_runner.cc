@@ -502,7 +502,7 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   if (error == ProposalError::kNotLeader && !batch.WantsRetry()) batch.session().CloseAfterReply();
   std::string text(ProposalErrorText(error));
   if (path_.gate.fenced()) {
-    text = unknown ? text + "; this node is barred from its cluster" : path_.gate.Error();
+    text = unknown ? text + "; this node is fenced from its cluster" : path_.gate.Error();
     batch.session().CloseAfterReply();
   }
   path_.recorder.NoteFailedPass(batch, text, unknown);

@@ -201,7 +201,7 @@ Status Engine::ChooseIdentity(const EngineOptions& options) {
   const Result<std::string> staged = staged_.Name(feature_level_);
   KIWI_RETURN_IF_ERROR(staged.status().WithContext(staged_.path()));
   staged_name_ = *staged;
-  // A node without a raft port founds a cluster of its own. The exception is a node with
+  // A node without a raft port bootstraps a cluster of its own. The exception is a node with
   // cluster-enabled that would start from a staged file: it waits for an operator, because as a
   // clone it could be sent the original cluster's clients.
   if (options.self.raft_port == 0 && (staged_name_.empty() || !options.cluster_enabled)) {
@@ -553,7 +553,7 @@ Status Engine::SetIdentity(const datadir::Identity& identity) {
   return StoreIdentity();
 }
 
-// Writes the identity file. With the log engine `memory`, it is removed instead, unless a ticket is pending.
+// Writes the identity file. With the log engine `memory`, it is removed instead, unless a join token is pending.
 Status Engine::StoreIdentity() {
   MutexLock lock(label_mu_);
   const datadir::Identity now = identity();
@@ -561,8 +561,8 @@ Status Engine::StoreIdentity() {
   return datadir::RemoveMirrored(dir_ + "/" + datadir::kIdentityFileName);
 }
 
-// Applies the whole log if this node is barred from its cluster. After a crash, a node does not know that its last
-// acknowledged writes are committed, and a barred node has no leader to tell it.
+// Applies the whole log if this node is fenced. After a crash, a node does not know that its last
+// acknowledged writes are committed, and a fenced node has no leader to tell it.
 void Engine::ApplyLogIfFenced() {
   if (identity().fenced_by == 0) return;
   node_->driver().Update([](raft::Core& core) { core.CommitRetired(); });
@@ -580,7 +580,7 @@ Result<std::string> Engine::ReadUsers() {
   const raft::LogIndex applied = node_->applied_index();
   keyspace::Records users;
   KIWI_RETURN_IF_ERROR(users.Load(EncodeUsers(*keyspace_)));
-  // A barred node may be stuck at a record that it cannot apply. Take the user changes from the later entries too,
+  // A fenced node may be stuck at a record that it cannot apply. Take the user changes from the later entries too,
   // because it may have acknowledged them.
   if (identity().fenced_by != 0) KIWI_RETURN_IF_ERROR(ApplyUserChanges(*log_, applied + 1, users));
   return commands::EncodeUsers(users);
@@ -735,16 +735,16 @@ Status Engine::OpenState(const EngineOptions& options) {
     return {};
   const Result<std::string> found = staged_.Name(feature_level_);
   KIWI_RETURN_IF_ERROR(found.status());
-  // Check the staged file's name: if this ticket failed before, the node may have staged another file since.
+  // Check the staged file's name: if this join token failed before, the node may have staged another file since.
   if (!identity_.keeps_log() && *found != identity_.token.value().staged)
-    return {StatusCode::kCorruption, staged_.path() + " is not the file that the ticket names"};
+    return {StatusCode::kCorruption, staged_.path() + " is not the file that the join token names"};
   return staged_.CopyTo(store_->files()).WithContext(staged_.path());
 }
 
 Status Engine::Load(const EngineOptions& options) {
   const bool bootstraps = identity_.pending && !first_membership_.voters.empty();
   const bool begins_empty = bootstraps && !identity_.donates();
-  // The founders' configuration files may differ, but their keyspaces must start out equal.
+  // The initial members' configuration files may differ, but their keyspaces must start out equal.
   keyspace::KeyspaceOptions keyspace = begins_empty && first_membership_.members.size() > 1
                                            ? keyspace::KeyspaceOptions{.settled = false}
                                            : options.keyspace;
@@ -832,9 +832,9 @@ Status Engine::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_
   return log_->Write({.hard_state = &hard_state, .snapshot = &checkpoint});
 }
 
-// Founds or refounds the cluster as the identity::JoinToken orders. Commits the whole log under the ticket's membership,
-// which supersedes all membership changes in the log, and then commits the ticket's commands. If a later start repeats
-// this, it only appends those commands again.
+// Bootstraps or recovers the cluster as the identity::JoinToken orders. Commits the whole log under the token's
+// membership, which supersedes all membership changes in the log, and then commits the token's commands. If a later
+// start repeats this, it only appends those commands again.
 Status Engine::BeginGeneration() {
   const identity::JoinToken& token = identity_.token.value();
   identity_.first_commit = 0;

@@ -39,7 +39,7 @@
 namespace kiwi::request {
 
 struct EngineOptions {
-  // This node's entry in the membership. A node without data and without a raft port founds a cluster of its own.
+  // This node's entry in the membership. A node without data and without a raft port bootstraps a cluster of its own.
   raft::Member self;
   bool cluster_enabled = false;
   std::string dir = "data";
@@ -73,11 +73,11 @@ datadir::DataPlace PlaceOf(const EngineOptions& options);
 
 class Engine {
  public:
-  // Locks the data directory, carries out a pending order to join or found a cluster
+  // Locks the data directory, carries out a pending order to join or bootstrap a cluster
   // (identity::JoinToken), checks that the data belong to this node (data_label.h), opens the log, and
   // loads the last checkpoint. The Raft node is created but not started.
   //
-  // A member moves damaged data to quarantine and opens without them (repair.h). A blank node, or
+  // A member moves damaged data to quarantine and opens without them (repair.h). An uninitialized node, or
   // one with damage that no peer can repair, gets an empty engine in memory that belongs to no
   // cluster.
   //
@@ -109,8 +109,8 @@ class Engine {
   // Replaces the identity and writes it to disk. The new identity takes effect even if the write fails.
   Status SetIdentity(const datadir::Identity& identity) KIWI_EXCLUDES(identity_mu_);
   datadir::StagedFile& staged() { return staged_; }
-  // Copies this node's data to the staged file, from which a cluster can be founded. A node that is barred from its
-  // cluster applies its whole log first. A damaged node copies its surviving checkpoint.
+  // Copies this node's data to the staged file, from which a cluster can be bootstrapped. A node that is fenced from
+  // its cluster applies its whole log first. A damaged node copies its surviving checkpoint.
   Status StageOwn();
   // Reads the name of the staged file again and returns it. Describe reports it from now on.
   Result<std::string> RefreshStaged() KIWI_EXCLUDES(identity_mu_);
@@ -121,7 +121,7 @@ class Engine {
     first_commands_ = std::move(commands);
   }
 
-  // Returns kNoSpace if the disk is too full for the next start to join or found a cluster. May block.
+  // Returns kNoSpace if the disk is too full for the next start to join or bootstrap a cluster. May block.
   Status CheckFreeSpace() const;
   // Returns the keyspace records that survived disk damage: those of the surviving checkpoint, updated with the newest
   // known ACL users.
@@ -209,7 +209,7 @@ class Engine {
   datadir::StagedFile staged_;
   raft::Membership first_membership_;  // The first membership of a new log.
   raft::Membership remembered_;
-  // The description of a blank or damaged disk. Set if an empty engine in memory stands in for it.
+  // The description of an uninitialized or damaged disk. Set if an empty engine in memory stands in for it.
   std::optional<identity::NodeView> unopened_;
   // The newest checkpoint that survived damage. It may be in quarantine.
   struct SurvivingCheckpoint {

@@ -88,7 +88,7 @@ class DamagedDisk(Fault):
 
 
 class RestoredBackup(EmptiedDisk):
-    """One member is emptied and started with a backup. It founds no cluster, but rejoins and drops the file."""
+    """One member is emptied and started with a backup. It rejoins and drops the file, and does not bootstrap."""
 
     def start(self):
         voters = self.cluster.voters()

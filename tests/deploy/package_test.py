@@ -190,12 +190,12 @@ def test_the_service_stays_up_while_its_node_is_uninitialized_and_takes_a_join_t
     system.sh("sed -i -e 's/^port = 0$/port = 16379/' -e 's/^.*bootstrap =.*/bootstrap = no/' /etc/kiwi/kiwi.conf")
     system.sh("timeout 60 systemctl start kiwi")
     pid = system.show("MainPID")
-    assert "LOADING blank" in system.cli("SET", "greeting", "hello")
+    assert "LOADING uninitialized" in system.cli("SET", "greeting", "hello")
     system.sh("kiwi-ctl create 127.0.0.1:16379")
     assert system.cli("SET", "greeting", "hello") == "OK"
     assert [system.show(name) for name in ("ActiveState", "MainPID", "NRestarts")] == ["active", pid, "0"]
 
     system.sh("kiwi-ctl backup /var/backups/monday; systemctl stop kiwi; rm -r /var/lib/kiwi; systemctl start kiwi")
-    assert "LOADING blank" in system.cli("GET", "greeting")
+    assert "LOADING uninitialized" in system.cli("GET", "greeting")
     system.sh("kiwi-ctl recover --from=/var/backups/monday --yes")
     assert system.cli("GET", "greeting") == "hello"

@@ -1,5 +1,5 @@
-// Any bytes are refused, or are a request about identity, a node's view, a ticket or the body of a small file. Values that
-// decode survive a round trip, and the rules of src/raft/identity accept them without a crash.
+// Any bytes are refused, or are a request about identity, a node's view, a join token or the body of a small file.
+// Values that decode survive a round trip, and the rules of src/raft/identity accept them without a crash.
 #include <cstdint>
 #include <cstdlib>
 #include <optional>
@@ -69,7 +69,7 @@ void Fuzz(std::string_view bytes) {
   (void)RoundTrip<datadir::Identity>(bytes);
   (void)RoundTrip<datadir::DataLabel>(bytes);
   (void)RoundTrip<datadir::ShutdownMarkerState>(bytes);
-  // The rules get a list of views, and the ticket that may follow it.
+  // The rules get a list of views, and the join token that may follow it.
   std::string_view rest = bytes;
   if (std::vector<NodeView> views; Get(&rest, &views)) {
     for (const NodeView& view : views) (void)RoundTrip<NodeView>(Encode(view));

@@ -11,7 +11,7 @@
 
 namespace kiwi::identity::sim {
 
-// A value of the machine `a`: all machines for a fault, the layout's founders for create, and any
+// A value of the machine `a`: all machines for a fault, the layout's initial members for create, and any
 // machine with a leader for other commands.
 inline constexpr int kAll = -1;
 // A value of the machine `a` in a fault: all machines of a shard.

@@ -29,7 +29,7 @@ bool Names(const raft::Membership& group, int machine) {
   return FindMember(group, AddressOfMachine(machine)) != nullptr;
 }
 
-// Returns the writes that a plan from the survivors must keep: those stored by a founder that it
+// Returns the writes that a plan from the survivors must keep: those stored by an initial member that it
 // does not list as lost, and those that a better donor would keep.
 Writes Promised(State& state, const RecoveryRequest& request, const RecoveryPlan& plan,
                 const raft::Membership& ended) {
@@ -107,12 +107,12 @@ void NoteBootstrap(State& state, const JoinToken& record) {
     for (const Address& peer : peers.listed) {
       state.Require(initial_member.foreign || peers.may_add ||
                         state.machines[MachineAt(peer)].drive.kind == Disk::kUninitialized,
-                    "2: a cluster is founded although a listed member has data");
+                    "2: a cluster is bootstrapped although a listed member has data");
     }
     for (const Machine& other : state.machines) {
       state.Require(other.leader == kNobody || other.cut != initial_member.cut ||
                         !Names(other.drive.group(), m),
-                    "2: a cluster is founded by a node that a running one calls");
+                    "2: a cluster is bootstrapped by a node that a running one calls");
     }
   }
 }
@@ -124,7 +124,8 @@ void NotePlan(State& state, const RecoveryRequest& request, const RecoveryPlan& 
   for (const Surveyed& initial_member : plan.initial_members) {
     const Machine& machine = state.machines[MachineAt(initial_member.address)];
     const raft::Membership& group = machine.drive.group();
-    state.Require(machine.leader == kNobody, "3: a founder still serves the old generation");
+    state.Require(machine.leader == kNobody,
+                  "3: an initial member still serves the old generation");
     if (machine.drive.copy && group.cluster_id != 0) NoteCopy(state, machine.drive);
     copies |= machine.drive.copy || (group.cluster_id != 0 && GenerationOf(state, group).copied);
     if (std::tie(group.generation, group.index) > std::tie(newest->generation, newest->index))
@@ -163,7 +164,7 @@ void NoteToken(State& state, int machine, const JoinToken& token, const Log& log
   if (generation.born) {
     state.Require(!first_reservation || drive.copy ||
                       std::ranges::count(group.voters, token.reservations.front().node) == 0,
-                  "2: a founding record works twice");
+                  "2: a bootstrap record works twice");
     return;
   }
   state.Require(first_reservation, "4: a disk gives up its data before the donor has the record");
@@ -217,7 +218,7 @@ void NoteConfirmed(State& state, int witness, int leader) {
 bool CheckService(State& state, int leader, int slot) {
   const Drive& drive = state.machines[leader].drive;
   const raft::Membership& group = drive.group();
-  state.Require(!drive.was_fenced, "3: a disk serves although it was barred");
+  state.Require(!drive.was_fenced, "3: a disk serves although it was fenced");
   if (IsSuperseded(state, group) || state.beyond_limits) return false;
   if (drive.log.shard) CheckShard(state, drive.log, slot);
   const bool copied = GenerationOf(state, group).copied;

@@ -8,11 +8,11 @@ namespace kiwi::identity::sim {
 
 // Returns true if a higher generation of the group has been born.
 bool IsSuperseded(const State& state, const raft::Membership& group);
-// Notes a founding record for a new cluster, and checks that no old one is in the way.
+// Notes a bootstrap record for a new cluster, and checks that no old one is in the way.
 void NoteBootstrap(State& state, const JoinToken& record);
 // Notes what a confirmed plan promises, and checks that it is true to the nodes.
 void NotePlan(State& state, const RecoveryRequest& request, const RecoveryPlan& plan);
-// Call when a disk takes a ticket, with the log that it begins with. The first one of a generation must keep the
+// Call when a disk takes a join token, with the log that it begins with. The first one of a generation must keep the
 // promises of the plan. All other losses are then forgiven.
 void NoteToken(State& state, int machine, const JoinToken& token, const Log& log);
 // Notes that a copy of a disk has decided something in its generation.

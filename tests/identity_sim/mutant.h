@@ -6,24 +6,25 @@
 
 // X(name, layout to search, description of the bug)
 #define KIWI_IDENTITY_MUTANTS(X)                                                               \
-  X(kSilentPeerIgnored, "files", "a blank node bootstraps although a peer does not answer")    \
+  X(kSilentPeerIgnored, "files",                                                               \
+    "an uninitialized node bootstraps although a peer does not answer")                        \
   X(kListIgnored, "five", "create leaves out a listed peer")                                   \
-  X(kCallerIgnored, "grown", "a blank node founds although a cluster calls it")                \
+  X(kCallerIgnored, "grown", "an uninitialized node bootstraps although a cluster calls it")   \
   X(kWipeKeepsDiskId, "chart", "a wiped disk keeps its id, so a record works twice")           \
-  X(kRecordNotStored, "chart", "the job forgets its founding record")                          \
+  X(kRecordNotStored, "chart", "the job forgets its bootstrap record")                         \
   X(kAnyDiskVotes, "files", "a disk votes although the membership names another")              \
-  X(kClusterIdIgnored, "files", "a disk of another cluster takes a ticket")                    \
+  X(kClusterIdIgnored, "files", "a disk of another cluster takes a join token")                \
   X(kAnyNodeAppointed, "files", "replace wipes another member")                                \
-  X(kFenceIgnored, "files", "a barred node goes on")                                           \
-  X(kFenceNotDurable, "files", "a restart lifts the bar")                                      \
-  X(kNoGreeting, "files", "old disks are not barred when they meet a later generation")        \
+  X(kFenceIgnored, "files", "a fenced node keeps serving")                                     \
+  X(kFenceNotDurable, "files", "a restart lifts the fence")                                    \
+  X(kNoGreeting, "files", "old disks are not fenced when they meet a later generation")        \
   X(kDonorByLength, "files", "the longest log is the donor, whatever its term")                \
   X(kShortLogTrusted, "files", "a plan relies on a log that may be short")                     \
   X(kAbsentNotNamed, "files", "a plan does not name the machines that must be stopped")        \
   X(kNoSecondPlan, "files", "a recovery chooses its donor before the logs stand still")        \
   X(kDonorLast, "files", "disks give up their data before the donor has the record")           \
-  X(kRecoverAlways, "files", "recover ends a generation that can go on")                       \
-  X(kEmptyCanLead, "files", "voters without data pass for a group that can go on")             \
+  X(kRecoverAlways, "files", "recover ends a generation that can continue")                    \
+  X(kEmptyCanLead, "files", "voters without data pass for a group that can continue")          \
   X(kEarlierRecoveryWins, "files", "of two unrelated recoveries, the earlier one may prevail") \
   X(kNoCheckIn, "shards", "a shard that starts cold serves at once")                           \
   X(kCommitNotWitnessed, "shards", "a target activates slots before the witness knows")        \

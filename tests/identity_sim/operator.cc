@@ -40,7 +40,7 @@ class Operator final : public Nodes {
   void Create(const std::vector<int>& machines, bool stores_record);
   bool Add(int leader, int machine);
   void Replace(int leader, raft::NodeId id, int machine);
-  // Returns kAborted if the group can go on.
+  // Returns kAborted if the group can continue.
   Status RecoverFrom(int machine, Source source, raft::NodeId donor);
   Status Prepare(const RecoveryRequest& request, const RecoveryPlan& confirmed, RecoveryPlan& plan);
   // Fills answering_ and stored_, and returns what they know of the machine's shard.
@@ -160,7 +160,7 @@ void Operator::Create(const std::vector<int>& machines, bool stores_record) {
   }
   const Result<JoinToken> record = PlanBootstrap(nodes, 0, 1, servers_);
   if (!record.ok()) return;
-  state_.Require(!stored, "2: a repeated job founds a second cluster");
+  state_.Require(!stored, "2: a repeated job bootstraps a second cluster");
   NoteBootstrap(state_, *record);
   if (stores_record) state_.job_record = std::make_shared<JoinToken>(*record);
   (void)Deliver(*this, nodes, *record);
@@ -225,7 +225,7 @@ raft::Membership Operator::SurveyShards(int machine) {
     answering_.push_back(*m.drive.log.shard);
     users_ = std::max(users_, m.drive.log.users);
   }
-  // The first founding has named the cluster.
+  // The first bootstrap has named the cluster.
   group.cluster_id = state_.generations.front().cluster_id;
   shards::Directory directory = shards::NewestDirectory(answering_);
   directory.Merge(shards::NewestDirectory(stored_));
@@ -287,7 +287,7 @@ Status Operator::RecoverFrom(int machine, Source source, raft::NodeId donor) {
            !IsSuperseded(state_, m.drive.group());
   };
   state_.Require(asked || !std::ranges::all_of(plan.initial_members, is_sound),
-                 "2: recover ends a generation that can go on");
+                 "2: recover ends a generation that can continue");
   for (const Machine& m : state_.machines) {
     const raft::Membership& group = m.drive.group();
     state_.Require(asked || m.leader == kNobody || m.cut != cut_ ||
@@ -295,7 +295,7 @@ Status Operator::RecoverFrom(int machine, Source source, raft::NodeId donor) {
                        group.generation != plan.ended ||
                        FindMember(group, AddressOfMachine(machine)) == nullptr ||
                        state_.machines[machine].drive.fenced_by != group.generation,
-                   "2: recover at a barred node ends the generation that has barred it");
+                   "2: recover at a fenced node ends the generation that has fenced it");
   }
   std::vector<std::vector<std::string>> commands;
   if (sharded) {
@@ -350,7 +350,7 @@ void Operator::Act() {
   switch (verb) {
     case Verb::kReuse: {
       Surveyed outsider{AddressOfMachine(a), servers_.View(a)};
-      outsider.view->caller.reset();  // It was founded elsewhere.
+      outsider.view->caller.reset();  // It was bootstrapped elsewhere.
       (void)servers_.Handle(a, Adopt{*PlanBootstrap({&outsider, 1}, 0, 1, servers_)});
       return;
     }

@@ -307,7 +307,7 @@ void Servers::Serve() {
 
 Status Servers::Take(int machine, const JoinToken& token) {
   NodeView self = View(machine);
-  state_.Require(token.Valid(), "a ticket is not valid");
+  state_.Require(token.Valid(), "a join token is not valid");
   if (Planted(Mutant::kClusterIdIgnored)) self.membership = {};
   if (HasTaken(self, token)) return {};
   KIWI_RETURN_IF_ERROR(CheckToken(self, token));
@@ -394,7 +394,7 @@ Status Servers::Bootstrap(int machine, const NodeView& self) {
   }
   KIWI_ASSIGN_OR_RETURN(const JoinToken record, PlanBootstrap(nodes, 0, 1, *this));
   NoteBootstrap(state_, record);
-  // The other founders get the record in later rounds.
+  // The other initial members get the record in later rounds.
   return Take(MachineAt(record.reservations.front().address), record);
 }
 

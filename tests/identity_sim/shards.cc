@@ -67,7 +67,7 @@ bool Shards::Serves(int machine) const {
   return m.leader == machine && m.checked.state == Verdict::kServing && m.drive.log.shard;
 }
 
-// A connection bars a disk if the other side lists a later generation of its shard.
+// A connection fences a disk if the other side lists a later generation of its shard.
 int Shards::Route(int machine, ShardId id) {
   const auto fences = [this](int knower, int other) {
     const raft::Membership& group = *log(other).membership;

@@ -12,7 +12,7 @@
 
 namespace kiwi::identity::sim {
 
-// Returns the commands of a founding record.
+// Returns the commands of a bootstrap record.
 std::vector<std::vector<std::string>> CommandsFor(const shards::GenerationStart& start);
 void ApplyCommands(const JoinToken& record, Log* log);
 

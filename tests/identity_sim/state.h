@@ -112,7 +112,7 @@ struct Service {
   shards::ShardId shard = shards::kNoShard;
 };
 
-// A generation for which somebody has made a founding record.
+// A generation for which somebody has made a bootstrap record.
 struct Generation {
   uint64_t cluster_id = 0;
   uint32_t shard = 1;

@@ -123,8 +123,9 @@ class Release:
         def uninitialized():
             pods = self.kubelet.servers()
             return all(name in pods and not pods[name].ready
-                       and str(self.ask(pods[name], "GET", "key")).startswith("LOADING blank") for name in names)
-        wait_until(f"{names} are blank", uninitialized, SECONDS, 1)
+                       and str(self.ask(pods[name], "GET", "key")).startswith("LOADING uninitialized")
+                       for name in names)
+        wait_until(f"{names} are uninitialized", uninitialized, SECONDS, 1)
 
 
 class Load(threading.Thread):

@@ -187,7 +187,7 @@ def test_old_disks_raise_a_critical_alert_until_they_meet_their_successor_and_ar
         for server in old:
             server.kill()
         restart_old("s" * 32)
-        wait_until("both are barred", lambda: len(prometheus.query('kiwi_node_state{state="barred"} == 1')) == 2)
+        wait_until("both are fenced", lambda: len(prometheus.query('kiwi_node_state{state="fenced"} == 1')) == 2)
         wait_until("only that is reported", lambda: prometheus.alerts("") & {"KiwiTwoLeaders", "KiwiNodeOutOfService"}
                    == {"KiwiNodeOutOfService"})
 

@@ -568,7 +568,7 @@ class Repair(ThreeNodes):
 
 
 class Bootstrap(ThreeNodes):
-    """Three blank nodes found a cluster. Once a node has shown its id, there is never another one."""
+    """Three uninitialized nodes bootstrap a cluster. Once a node has shown its id, there is never another one."""
 
     def record(self):
         self.machine.settle()
@@ -702,7 +702,7 @@ class Join(Scenario):
 
 
 class ToldToJoin(Scenario):
-    """A blank node is told to join. Its log has a disk of its own."""
+    """An uninitialized node is told to join. Its log has a disk of its own."""
 
     def __init__(self, machine, args):
         super().__init__(machine, args)
@@ -714,7 +714,7 @@ class ToldToJoin(Scenario):
     def record(self):
         serve(self.host)
         self.load.run(100, self.host)
-        await_state(self.guest.start(wait=False), "blank")
+        await_state(self.guest.start(wait=False), "uninitialized")
         self.machine.settle()
         with self.step("join"):
             ok(self.guest.command("RAFT.CLUSTER", "JOIN", raft_address(self.host)))

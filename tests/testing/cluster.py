@@ -15,7 +15,7 @@ class Cluster:
     """Servers that share the options `args`. A `with` block starts and closes them.
 
     `nodes` maps the ids of the members to their servers; a test that changes the membership updates it.
-    A cluster of size 1 is a standalone server, which founds its cluster at the first start even if it has a raft.port.
+    A cluster of size 1 is a standalone server, which bootstraps at the first start even if it has a raft.port.
     With `metrics`, each node gets a metrics port.
     """
 
@@ -142,7 +142,7 @@ class Cluster:
 
 
 def create(servers):
-    """Makes a cluster of started servers that are blank, and waits until they answer. It does nothing to members."""
+    """Bootstraps a cluster from started, uninitialized servers, and waits until they answer. Leaves members alone."""
     first, *others = servers
     addresses = [f"127.0.0.1:{server.raft_port}" for server in others]
 
@@ -156,8 +156,8 @@ def create(servers):
 
 
 def join(server, contact):
-    """Starts a blank server, and returns it once the cluster of `contact` has admitted it."""
-    wait_state(server.start(wait=False), "blank")
+    """Starts an uninitialized server, and returns it once the cluster of `contact` has admitted it."""
+    wait_state(server.start(wait=False), "uninitialized")
     assert server.command("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{contact.raft_port}", timeout=60) == "OK"
     return server
 

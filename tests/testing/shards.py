@@ -151,7 +151,7 @@ class Shards:
         return wait_until(f"{command} is accepted", attempt, pause=0.05)[0]
 
     def add_shard(self, cluster=None):
-        """Makes a shard without slots of the blank nodes of a cluster, or else of a new one. Returns the cluster."""
+        """Adds a shard without slots on the uninitialized nodes of a cluster, or of a new one. Returns the cluster."""
         cluster = cluster or self.new_cluster()
         number = self.admin("SHARD", "ADD", *start_uninitialized(cluster.servers))
         assert isinstance(number, int), number

@@ -165,7 +165,7 @@ class ClientRegistry {
   // Closes the matching clients and returns their number. `self_id` is counted but not closed,
   // because its session closes after the reply.
   size_t Kill(const commands::ClientFilter& filter, uint64_t self_id, int64_t now_ms);
-  // Closes the connections of a user, except those for which `spared` returns true.
+  // Closes the connections of a user, except those for which `exempt` returns true.
   void CloseUser(const std::string& user,
                  FunctionRef<bool(uint64_t id, const ClientRecord&)> exempt, int64_t now_ms);
   // Closes the connections that `matches` accepts, and returns their number. `matches` runs under a

@@ -71,7 +71,7 @@ Result<std::vector<Item>> ParseList(std::string_view text,
   return items;
 }
 
-// Returns why these members cannot found a cluster that includes node `self`, or an empty string.
+// Returns why these members cannot bootstrap a cluster that includes node `self`, or an empty string.
 std::string FindMembersError(const std::vector<raft::PeerAddress>& members, uint64_t self) {
   if (members.empty()) return {};
   for (size_t i = 0; i < members.size(); ++i) {
@@ -178,7 +178,8 @@ std::optional<Conflict> FindJoinConflict(const MemberOptions& o) {
                     "one of the two lines", "raft.initial-members"};
   }
   if (o.bootstrap == "yes")
-    return Conflict{"raft.bootstrap", "a node with raft.join founds no cluster", "no", kJoin};
+    return Conflict{"raft.bootstrap", "a node with raft.join cannot bootstrap a cluster", "no",
+                    kJoin};
   if (o.port != 0) return std::nullopt;
   return Conflict{"raft.port", "raft.join needs it, so that the other members can connect",
                   "a port from 1 to 65535", kJoin};
@@ -324,22 +325,23 @@ config::Rows MemberRows(MemberOptions& o) {
            "yes: allow raft.bind to be reachable from other machines without a secret, or with a "
            "short one. Anyone who reaches it may then read and change all data."),
       Text("raft.initial-members", &o.initial_members, "", kBasic,
-           "Nodes that this one asks while it is blank, and this node itself: "
-           "1@host:port,2@host:port,… with the raft.port of each. List the same nodes in every "
-           "file; the addresses may differ if nodes reach each other differently. Their cluster "
-           "admits this node in place of the member at its address. The line is right for the "
-           "whole life of a node."),
+           "The initial members of the cluster, including this node: 1@host:port,2@host:port,… "
+           "with the raft.port of each. An uninitialized node contacts them, and if they already "
+           "form a cluster, it replaces the member at its own address. List the same nodes in "
+           "every file; the addresses may differ if nodes reach each other differently. You do "
+           "not need to update the list when the membership changes."),
       Enum("raft.bootstrap", &o.bootstrap, "auto", "auto|yes|no", 0,
-           "yes: if all listed nodes are blank, the one with the lowest id founds a new, empty "
-           "cluster. no: they wait for kiwi-ctl create, which shards need. auto: yes if "
-           "raft.initial-members lists other nodes."),
+           "yes: if all listed nodes are uninitialized, the one with the lowest id bootstraps a "
+           "new, empty cluster. no: they wait for kiwi-ctl create; sharded clusters require this. "
+           "auto: yes if raft.initial-members lists other nodes."),
       Text("raft.join", &o.join, "", kBasic,
-           "Nodes that this one asks while it is blank: host:port,… with their raft.port. Their "
-           "cluster admits it as a new member, or in place of the member at its address."),
+           "Members of the cluster to join: host:port,… with their raft.port. An uninitialized "
+           "node contacts them, and becomes a new member or replaces the member at its address."),
       Text("raft.host-pattern", &o.host_pattern, "", 0,
            "Host of every node, with * for its number, as in kiwi-*.example.com. With it, all "
-           "nodes share one configuration and differ only in raft.announce-host. A blank node asks "
-           "the others, as with raft.join. It replaces node-id, initial-members and join."),
+           "nodes share one configuration and differ only in raft.announce-host. An uninitialized "
+           "node contacts the others, as with raft.join. This option replaces node-id, "
+           "initial-members and join."),
       Text("raft.size-file", &o.size_file, "", kReread,
            "File with the number of nodes of raft.host-pattern, at least 3. The server reads it "
            "every second. The leader admits no node with this number or a higher one, and removes "

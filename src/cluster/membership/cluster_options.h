@@ -65,7 +65,8 @@ Result<std::vector<raft::PeerAddress>> ParseMembers(std::string_view text);
 // Returns the member record that this node announces. `port` and `tls_port` are its ports for clients. The id comes
 // from the configuration, not from the data directory.
 raft::Member MakeSelf(const MemberOptions& o, int port, int tls_port);
-// Returns the nodes that a blank node asks to admit it. The hosts of a NodeSet are left out: they change at run time.
+// Returns the nodes that an uninitialized node asks to admit it. The hosts of a NodeSet are left out: they change at
+// run time.
 identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self);
 // Returns the node id stored in `dir`, or else the configured one. Returns kConfig if `dir` is another node's.
 Result<raft::NodeId> ReadOwnId(const std::string& dir, raft::NodeId configured);

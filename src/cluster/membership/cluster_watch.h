@@ -37,7 +37,7 @@ class ClusterWatch {
   void Tick();
   // Refuses clients until a restart, because this node belongs to a shard but lacks cluster-enabled. Thread-safe.
   void RefuseAsShard() const;
-  // Refuses clients while this node is stuck at a log record that it cannot apply. If the node is barred from its
+  // Refuses clients while this node is stuck at a log record that it cannot apply. If the node is fenced from its
   // cluster, also fails the requests that wait for the cluster.
   void UpdateGate();
   // Refuses writes while fewer than `count` other nodes and replicas are reachable. The node must

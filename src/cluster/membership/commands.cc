@@ -245,10 +245,11 @@ void Trace(Context& ctx) {
 constexpr CommandSpec kRaftClusterSubcommands[] = {
     Help("7.0.0"),
     Spec("init", ClusterInit, -2, kWithData | kLoading, kNoKeys,
-         {"[host:port...]", "7.0.0", kReplicated, "Founds a cluster of blank nodes."},
+         {"[host:port...]", "7.0.0", kReplicated, "Bootstraps a cluster from uninitialized nodes."},
          {.for_recovery = true}),
     Spec("join", ClusterJoin, -3, kWithData | kLoading, kNoKeys,
-         {"host:port...", "7.0.0", kReplicated, "Makes this blank node a member of a cluster."},
+         {"host:port...", "7.0.0", kReplicated,
+          "Makes this uninitialized node a member of a cluster."},
          {.for_recovery = true}),
 };
 
@@ -276,7 +277,7 @@ constexpr CommandSpec kRaftCommands[] = {
          {"request", "7.0.0", kReplicated,
           "Serves kiwi-ctl create and recover on a node without a raft port."},
          {.for_recovery = true}),
-    Container("raft.cluster", kRaftClusterSubcommands, "7.0.0", "Founds or joins a cluster."),
+    Container("raft.cluster", kRaftClusterSubcommands, "7.0.0", "Bootstraps or joins a cluster."),
     Container("raft.node", kNodeSubcommands, "7.0.0", "Changes the members of the cluster."),
     Spec("raft.status", RaftStatus, -1, kAtOnce, kNoKeys,
          {"[TEXT | HISTORY]", "7.0.0", "O(N) where N is the number of members",

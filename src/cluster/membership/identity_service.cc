@@ -21,8 +21,8 @@ using identity::NodeView;
 using identity::State;
 
 constexpr int64_t kGreetingIntervalNs = 200 * kNsPerMs;
-// A blank node waits kListenNs for calls from an existing cluster before it bootstraps a new one. It remembers such a
-// caller for kCallerNs, which is longer than a restart takes.
+// An uninitialized node waits kListenNs for calls from an existing cluster before it bootstraps a new one. It remembers
+// such a caller for kCallerNs, which is longer than a restart takes.
 constexpr int64_t kListenNs = 500 * kNsPerMs;
 constexpr int64_t kCallerNs = 5000 * kNsPerMs;
 constexpr int64_t kFirstTokenNs = 3000 * kNsPerMs;
@@ -34,7 +34,7 @@ constexpr std::chrono::milliseconds kReplyPause{20};  // Lets a reply leave befo
 
 constexpr auto kEntropy = [] { return EntropySeed(); };
 
-Status Restarting() { return {StatusCode::kBusy, "the node is restarting with a new ticket"}; }
+Status Restarting() { return {StatusCode::kBusy, "the node is restarting with a new join token"}; }
 
 Result<std::string> AsReply(const Status& status) {
   if (status.ok()) return std::string();
@@ -49,7 +49,7 @@ std::string_view AuditedName(const identity::Request& request) {
       std::holds_alternative<identity::ReadUsers>(request))
     return "read-users";
   if (std::holds_alternative<identity::Adopt>(request)) return "adopt";
-  if (std::holds_alternative<identity::Fence>(request)) return "bar";
+  if (std::holds_alternative<identity::Fence>(request)) return "fence";
   return std::holds_alternative<identity::Waive>(request) ? "waive" : "";
 }
 
@@ -305,7 +305,7 @@ Status IdentityService::TakeRecordOf(const Address& initial_member) {
       identity::Survey(*this, {&initial_member, 1}, {.whole_record = true}).front().view;
   const JoinToken* const record = other ? identity::OfferedRecord(OwnView(), *other) : nullptr;
   if (record != nullptr) return Take(*record);
-  return {StatusCode::kBusy, initial_member.ToString() + " no longer offers its founding record"};
+  return {StatusCode::kBusy, initial_member.ToString() + " no longer offers its bootstrap record"};
 }
 
 // Asks the leader to admit this node. That changes the membership, so first check that this node could restart.
@@ -317,7 +317,7 @@ Status IdentityService::AskForToken(NodeView self, const Address& leader) {
   self.peers.bootstrap = start.peers.bootstrap;
   KIWI_ASSIGN_OR_RETURN(const std::string reply, Call(leader, identity::Ask{std::move(self)}));
   const std::optional<JoinToken> token = Decode<JoinToken>(reply);
-  return token ? Take(*token) : Invalid("a ticket is malformed");
+  return token ? Take(*token) : Invalid("a join token is malformed");
 }
 
 Status IdentityService::Bootstrap(const NodeView& self, std::span<const identity::Surveyed> others,
@@ -329,10 +329,10 @@ Status IdentityService::Bootstrap(const NodeView& self, std::span<const identity
   }
   KIWI_ASSIGN_OR_RETURN(const JoinToken record,
                         identity::PlanBootstrap(initial_members, 0, 1, kEntropy));
-  // Only an operator may found a clone: clients of the original cluster may still be redirected to these addresses.
+  // Only an operator may bootstrap a clone: clients of the original cluster may still be redirected to these addresses.
   if (automatic && !record.staged.empty() && peers_.cluster_enabled)
-    return Invalid("with cluster-enabled yes, a clone is not founded automatically");
-  KIWI_LOG(kInfo, "founding a cluster cluster={} members={}", record.membership.cluster_id,
+    return Invalid("with cluster-enabled yes, a clone is not bootstrapped automatically");
+  KIWI_LOG(kInfo, "bootstrapping a cluster cluster={} members={}", record.membership.cluster_id,
            record.reservations.size());
   return identity::Deliver(*this, initial_members, record);
 }
@@ -350,7 +350,7 @@ Status IdentityService::Join(const std::vector<Address>& contacts) {
   while (!restarting_) {
     NodeView self = OwnView();
     if (!self.uninitialized())
-      return Invalid("this node has data; only a blank node can join a cluster");
+      return Invalid("this node has data; only an uninitialized node can join a cluster");
     self.peers.listed = contacts;
     self.peers.may_add = true;
     self.peers.bootstrap = false;
@@ -385,20 +385,22 @@ Status IdentityService::Take(const JoinToken& token) {
   const datadir::Identity stored = local_.engine->identity();
   if (restarting_) return stored.token == token ? Status() : Restarting();
   if (identity::HasTaken(self, token)) return {};
-  // The ticket makes this node a member only at its next start, so check it against that start's configuration.
+  // The join token makes this node a member only at its next start, so check it against that start's configuration.
   KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
   self.peers = start.peers;
   KIWI_RETURN_IF_ERROR(identity::CheckToken(self, token));
-  // Reload the encryption keys: rotations do not reach a blank node, so the key that it read at start may be retired.
+  // Reload the encryption keys: rotations do not reach an uninitialized node, so the key that it read at start may be
+  // retired.
   if (self.uninitialized()) local_.engine->keys().Replace(*start.keys);
   const datadir::Identity next = datadir::IdentityFor(self, local_.engine->configured_id(), token);
   if (next.keeps_log() && !local_.engine->log_on_disk())
     KIWI_RETURN_IF_ERROR(local_.engine->StageOwn());
-  KIWI_LOG(kInfo,
-           "taking a ticket, restarting as a member node={} cluster={} shard={} generation={}",
-           next.node_id, token.membership.cluster_id, token.membership.shard,
-           identity::GenerationNumber(token.membership.generation));
-  // SetIdentity may have stored the ticket even if it fails, so restart in either case.
+  KIWI_LOG(
+      kInfo,
+      "accepted a join token, restarting as a member node={} cluster={} shard={} generation={}",
+      next.node_id, token.membership.cluster_id, token.membership.shard,
+      identity::GenerationNumber(token.membership.generation));
+  // SetIdentity may have stored the join token even if it fails, so restart in either case.
   restarting_ = true;
   local_.Retire();
   UpdateGate(self);
@@ -462,7 +464,7 @@ Result<std::string> IdentityService::Admit(const NodeView& node) {
   return Encode(token);
 }
 
-// Adds the node that `ticket` admits to the cluster as a learner, and puts the committed membership into `ticket`.
+// Adds the node that `token` admits to the cluster as a learner, and puts the committed membership into `token`.
 Status IdentityService::Commit(JoinToken& token) {
   const raft::Member member = *token.membership.Find(token.reservations.front().node);
   KIWI_RETURN_IF_ERROR(local_.cluster->manager().PutLearner(member));
@@ -506,7 +508,7 @@ Status IdentityService::Replace(raft::NodeId id, Address address) {
                         identity::Appoint(membership, self_.id, *node, id, kEntropy));
   KIWI_RETURN_IF_ERROR(Commit(token));
   const Status taken = Call(address, identity::Adopt{token}).status();
-  // A failed Adopt is fine if the node has meanwhile asked to join by itself, which gave it another incarnation.
+  // A failed Adopt is fine if the node has meanwhile asked to join by itself, which gave it another disk id.
   const raft::Membership now = local_.node().membership();
   const raft::Member* const reserved = now.Find(id);
   const bool asked = reserved != nullptr && reserved->disk_id != token.membership.Find(id)->disk_id;

@@ -1,6 +1,6 @@
 // Carries out the rules of src/raft/identity on a running node. It serves the requests of raft/identity/protocol.h,
-// sends Hello to disconnected members, lets a blank node join or bootstrap, and refuses clients while this
-// node's data may not be served (for example, while its disk is blank or barred).
+// sends Hello to disconnected members, lets an uninitialized node join or bootstrap, and refuses clients while this
+// node's data may not be served (for example, while its disk is uninitialized or fenced).
 #pragma once
 
 #include <atomic>
@@ -50,7 +50,7 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   // Updates whether clients are refused, and contacts other nodes. Call ten times a second, on one thread. Never waits.
   void Maintain();
 
-  // Records that another shard has called this blank node as a member of `shard`. Never waits.
+  // Records that another shard has called this uninitialized node as a member of `shard`. Never waits.
   void NoteCalledAs(uint32_t shard) KIWI_EXCLUDES(mu_);
 
   const raft::Member& self() const { return self_; }
@@ -63,9 +63,9 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   // commands.
 
   Result<std::string> Serve(const identity::Request& request);
-  // Founds a cluster of this blank node and `others`.
+  // Bootstraps a cluster of this uninitialized node and `others`.
   Status Create(std::vector<Address> others);
-  // Makes this blank node a member of the contacts' cluster. Tries for 20 s.
+  // Makes this uninitialized node a member of the contacts' cluster. Tries for 20 s.
   Status Join(const std::vector<Address>& contacts);
   // Makes the node at `address` the member `id`, so that the member's old disk no longer counts. If no node answers
   // there, the member becomes a learner without a disk. Port 0 stands for the member's current address.
@@ -107,14 +107,16 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   std::function<std::string()> read_shared_;
   std::function<void()> restart_;
   int64_t started_ns_ = 0;
-  bool seeks_token_ = false;  // The node started blank, and needs no operator to become a member.
+  bool seeks_token_ =
+      false;  // The node started uninitialized, and needs no operator to become a member.
   int64_t next_greeting_ns_ = 0;
   std::atomic<bool> entering_{false};
   std::atomic<int64_t> staging_until_ns_{0};
   // The disk has an identity::JoinToken, which makes the node a member at its restart.
   std::atomic<bool> restarting_{false};
 
-  // Held from a request for a ticket until the ticket is taken, because a second admission would invalidate the first.
+  // Held from a request for a join token until the token is taken, because a second admission would invalidate the
+  // first.
   Mutex ask_mu_;
   Mutex disk_mu_;  // Serialises the changes of the identity file and of the staged file.
   mutable Mutex mu_;

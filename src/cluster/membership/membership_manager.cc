@@ -124,7 +124,7 @@ std::optional<raft::Member> MembershipManager::NextUpdate(
   for (const raft::Member& record : records) {
     const raft::Member* const known = membership.Find(record.id);
     if (known == nullptr) continue;
-    // Ignore a record from another disk (incarnation): the leader must first admit that disk as a member.
+    // Ignore a record from another disk: the leader must first admit that disk as a member.
     if (known->disk_id != record.disk_id) continue;
     // Skip a node that was downgraded below the cluster's feature level: Raft would refuse its record on every call,
     // which would block all other updates.

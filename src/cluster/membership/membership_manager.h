@@ -40,7 +40,7 @@ class MembershipManager {
   // The following methods wait until this node has applied the change. They return kNotLeader
   // on a follower, kBusy while another change is in progress, and kUnknownOutcome if the outcome is unknown.
 
-  // Adds a learner that is not bound to a disk yet. A blank node at its address then asks to take this place.
+  // Adds a learner that is not bound to a disk yet. An uninitialized node at its address then asks to take this place.
   Status AddNode(const raft::Member& member);
   // Adds a learner, or demotes a member to one, and binds it to the disk that member.disk_id identifies. The
   // acknowledgements and votes of its old disk no longer count. Maintain promotes it later.

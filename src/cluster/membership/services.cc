@@ -10,18 +10,20 @@ namespace {
 void AddMemberStats(const raft::Membership& membership, identity::State own_state,
                     const metrics::Rows& rows) {
   using identity::State;
-  rows.Gauges({"kiwi_node_state",
-               "1 for the node's state: serving, or else blank, waiting, behind or barred."},
-              [&](metrics::Samples& samples) {
-                for (const State state : {State::kServing, State::kWaiting, State::kUninitialized,
-                                          State::kNeedsRecovery, State::kFenced}) {
-                  samples.Add({{"state", identity::NameOf(state)}}, state == own_state);
-                }
-              });
+  rows.Gauges(
+      {"kiwi_node_state",
+       "1 for the node's state: serving, uninitialized, waiting, needs-recovery or fenced."},
+      [&](metrics::Samples& samples) {
+        for (const State state : {State::kServing, State::kWaiting, State::kUninitialized,
+                                  State::kNeedsRecovery, State::kFenced}) {
+          samples.Add({{"state", identity::NameOf(state)}}, state == own_state);
+        }
+      });
   rows.With("cluster_id", std::to_string(membership.cluster_id))
       .With("shard", membership.shard)
       .Gauge({"kiwi_raft_generation",
-              "Generation of the node's group, which each recovery raises; 0 on a blank node."},
+              "Generation of the node's cluster, which each recovery increments; 0 on an "
+              "uninitialized node."},
              identity::GenerationNumber(membership.generation));
   rows.Gauges({"kiwi_raft_member",
                "Always 1 for each member that this node knows: a voter or a learner, with its Raft "

@@ -247,7 +247,8 @@ void ShardStatus(Context& ctx) {
 
 constexpr CommandSpec kShardSubcommands[] = {
     Spec("add", ShardAdd, -3, kWithData, kNoKeys,
-         {"host:port...", "7.0.0", kReplicated, "Makes a shard without slots of blank nodes."},
+         {"host:port...", "7.0.0", kReplicated,
+          "Bootstraps a shard, without slots, from uninitialized nodes."},
          {.audited = {2, 2, 1}}),
     Spec("balancer", ShardBalancer, 3, kWithData, kNoKeys,
          {"(ON | OFF)", "7.0.0", kReplicated, "Turns the balancer on or off."}),

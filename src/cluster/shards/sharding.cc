@@ -119,7 +119,8 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
 }
 
 Status Sharding::Start() {
-  KIWI_RETURN_IF_ERROR(agent_.Start());  // Even a blank node needs the agent, to be a spare.
+  KIWI_RETURN_IF_ERROR(
+      agent_.Start());  // Even an uninitialized node needs the agent, to be a spare.
   KIWI_RETURN_IF_ERROR(directory_.Start());
   if (sharded()) KIWI_RETURN_IF_ERROR(StartServices());
   return check_in_.Start(identity_.View().peers.bootstrap);

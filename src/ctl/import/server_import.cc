@@ -260,7 +260,7 @@ Status CutoverWatch::Run(bool wait, const std::atomic<bool>& stop) {
     }
     if (last) {
       PrintNote("the source stays paused, and is no longer watched: " + remaining);
-      PrintNote("move these clients to Kiwi. To go back instead, use kiwi-ctl import --unpause");
+      PrintNote("move these clients to Kiwi. To roll back instead, use kiwi-ctl import --unpause");
       return {};
     }
     if (!remaining.empty()) seen_ns = now_ns;

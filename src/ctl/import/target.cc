@@ -315,7 +315,7 @@ Status ImportTarget::CheckNotMigrated(const std::set<std::string>& names) const 
           "a migration to cluster " + cluster_id_ +
               " has finished, and another import could undo what clients have written since.\n"
               "  To see which clients have not moved yet, run CLIENT LIST on the source.\n"
-              "  To go back to the source after a cutover, run kiwi-ctl import --unpause URL.\n"
+              "  To roll back to the source after a cutover, run kiwi-ctl import --unpause URL.\n"
               "  To add the keys of another server, use --only-this-node.\n"
               "  To start again and lose those writes, delete " +
               migrated.path() + " and use --flush"};

@@ -21,6 +21,7 @@ namespace {
 using identity::JoinToken;
 using identity::Surveyed;
 
+// The heading is part of the file format, so it must not change.
 constexpr std::string_view kRecordHeading = "kiwi founding record ";
 
 Status WriteRecord(const std::string& path, const JoinToken& record) {
@@ -36,10 +37,10 @@ Result<JoinToken> ReadRecord(const std::string& path) {
     bytes += static_cast<char>(std::strtol(text.substr(at, 2).c_str(), nullptr, 16));
   std::optional<JoinToken> record = Decode<JoinToken>(bytes);
   if (record && text.starts_with(kRecordHeading)) return *std::move(record);
-  return Status(StatusCode::kCorruption, path + " is no founding record");
+  return Status(StatusCode::kCorruption, path + " is not a bootstrap record");
 }
 
-// Returns a member of a cluster, preferably one in service, or null if all nodes that answer are blank.
+// Returns a member of a cluster, preferably one in service, or null if all nodes that answer are uninitialized.
 const Surveyed* FindClusterMember(const std::vector<Surveyed>& nodes) {
   const Surveyed* member = nullptr;
   for (const Surveyed& node : nodes) {
@@ -73,8 +74,8 @@ Status CheckFormed(const std::vector<Surveyed>& nodes, const Surveyed& member, b
   return status;
 }
 
-// Returns a founding record that no node accepts. It is saved in the --record file if the cluster exists already, so
-// that a later `kiwi-ctl create` cannot found a second cluster.
+// Returns a bootstrap record that no node accepts. It is saved in the --record file if the cluster exists already, so
+// that a later `kiwi-ctl create` cannot bootstrap a second cluster.
 JoinToken SpentRecord(const identity::NodeView& member) {
   return {.membership = {.voters = {member.self.id},
                          .cluster_id = member.membership.cluster_id,
@@ -131,10 +132,11 @@ Status AwaitReplacement(ClusterClient* cluster, const std::string& id, int64_t v
         (*member)["connected"].text == "yes" && (*member)["state"].text == "replicate";
     if (!is_spare) unsettled_ns = now_ns;
     if (!Votes(*member) && now_ns - unsettled_ns < kStaysLearnerNs) {
-      return {StatusCode::kBusy,
-              fmt::format("the old disk of node {} is barred, and the new one does not "
-                          "vote yet; a blank node at its address takes the place by itself",
-                          id)};
+      return {
+          StatusCode::kBusy,
+          fmt::format("the old disk of node {} is fenced, and the new one does not "
+                      "vote yet; an uninitialized node at its address replaces it automatically",
+                      id)};
     }
     Print(fmt::format("node {} is a {} at {}\n", id, (*member)["role"].text,
                       (*member)["address"].text),
@@ -177,7 +179,7 @@ Status CreateCluster(const RaftAccessOptions& options, const std::string& record
       status = identity::Deliver(*access.nodes, nodes, *record);
       delivered = status.ok();
     }
-    // Retry even after an error: the record may have arrived anyway, or another founding record may have come first.
+    // Retry even after an error: the record may have arrived anyway, or another bootstrap record may have come first.
     return {StatusCode::kBusy,
             delivered ? "the nodes have not restarted" : std::string(status.message())};
   });
@@ -191,8 +193,8 @@ Status ReplaceMember(const ClusterClientOptions& options, const std::vector<std:
   if (member == nullptr)
     return {StatusCode::kNotFound, NameShard(before) + " has no node " + args.front()};
   KIWI_RETURN_IF_ERROR(
-      Confirm(fmt::format("This will bar the disk of {} in {}.\nThe node at {} moves its data to "
-                          "quarantine, and copies those of the leader.\n{}",
+      Confirm(fmt::format("This will fence the disk of {} in {}.\nThe node at {} moves its data to "
+                          "quarantine, and copies the leader's data.\n{}",
                           NameListed(*member), NameShard(before),
                           args.size() > 1 ? args[1] : (*member)["address"].text,
                           DescribeMargin(before, *member)),
@@ -231,7 +233,7 @@ Preview PreviewPromote(const Value& status, const std::vector<std::string>& args
   const Value* const member = FindListed(status, "id", args[0]);
   const bool forced = args.size() > 1;
   if (!forced || member == nullptr || Votes(*member)) return {};
-  return {.loss = fmt::format("This will make {} a voter of {}.\nIf it is down or behind, the "
+  return {.loss = fmt::format("This will make {} a voter of {}.\nIf it is down or lagging, the "
                               "cluster may survive fewer failures.",
                               NameListed(*member), NameShard(status))};
 }

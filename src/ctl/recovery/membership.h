@@ -9,11 +9,12 @@
 
 namespace kiwi::ctl {
 
-// Founds a cluster of blank nodes, and waits until it serves. Succeeds if the nodes form a cluster already.
+// Bootstraps a cluster of uninitialized nodes, and waits until it serves. Succeeds if the nodes form a cluster already.
 //
-// With `record_file`, the founding record is first saved there, as one line of text. If the file exists, its record is
-// used and no new one is made, so nodes that have lost their disks cannot found a second cluster. With `record_only`,
-// the record is only saved: a job can store the file elsewhere, such as in a ConfigMap, and then call again.
+// With `record_file`, the bootstrap record is first saved there, as one line of text. If the file exists, its record is
+// used and no new one is made, so nodes that have lost their disks cannot bootstrap a second cluster. With
+// `record_only`, the record is only saved: a job can store the file elsewhere, such as in a ConfigMap, and then call
+// again.
 Status CreateCluster(const RaftAccessOptions& options, const std::string& record_file,
                      bool record_only);
 

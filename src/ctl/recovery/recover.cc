@@ -1,7 +1,7 @@
-// A recovery ends one generation of a shard, that is, one Raft group with its log, and founds the next
+// A recovery ends one generation of a shard, that is, one Raft group with its log, and starts the next
 // (raft/identity/recovery.h). It has four phases: survey the nodes, plan each shard, get the operator's consent, and carry
 // out the plans. The last phase first tries every step that can fail while the old generation still serves. Only then
-// does it bar the old disks, which stops them from acknowledging writes.
+// does it fence the old disks, which stops them from acknowledging writes.
 //
 // A shard that starts from backups or archives gets one file, which Sources builds slot by slot, because slots may have
 // moved between shards since the backup. A cluster without shards counts as one shard that owns all slots.
@@ -69,8 +69,8 @@ class Sources {
 
   Result<SlotSources> Assign(const raft::Membership& group, const shards::SlotSet& owned,
                              const Survivor& survivor);
-  // Builds one backup file with the shard's new data, uploads it to the donor (the first founder), and puts its name
-  // into plan->record. Requires a source file or a surviving node.
+  // Builds one backup file with the shard's new data, uploads it to the donor (the first initial member), and puts its
+  // name into plan->record. Requires a source file or a surviving node.
   Status Stage(identity::Nodes& nodes, const SlotSources& slots, const Survivor& survivor,
                identity::RecoveryPlan* plan);
 
@@ -261,7 +261,7 @@ Result<Image> Sources::Assemble(const raft::Membership& group, const SlotSources
   KIWI_ASSIGN_OR_RETURN(Image image, Load(first.path, first.keep_ttl));
   if (IsForeign(group)) image.ForgetShard();
   image.keyspace().records().Remove(
-      commands::kShardRecord);  // A command of the founding record sets it.
+      commands::kShardRecord);  // A command of the bootstrap record sets it.
   image.DropSlots([&first](uint16_t slot) { return !first.slots.Contains(slot); });
   for (const Part& part : std::span(parts).subspan(1)) {
     if (part.slots.empty()) continue;
@@ -335,7 +335,7 @@ void AdviseOnMembers(const Group& group, const ClusterClientOptions& options) {
     if (!node.view->fenced() && node.view->disk != identity::Disk::kDamaged) continue;
     const raft::Member& healthy = leader->view->self;
     const Address at = {healthy.client_host, healthy.ClientPort(options.connect.tls != nullptr)};
-    advise(fmt::format("{} is barred or damaged: {} replace {} gives it the data",
+    advise(fmt::format("{} is fenced or damaged: {} replace {} gives it the data",
                        NameNode(*member), CtlCommand(options, {at}), member->id));
   }
   if (const identity::Condition check = group.CheckedIn();
@@ -370,9 +370,9 @@ bool HasEnded(const ClusterSurvey& cluster, const RecoverOptions& options) {
          GenerationNumber(group->second.Generation()) > options.generation;
 }
 
-// Returns true if an earlier recovery has barred the group's disks, and the cluster that it founded may be running on
+// Returns true if an earlier recovery has fenced the group's disks, and the cluster that it started may be running on
 // nodes that do not answer.
-bool MayHaveGoneOn(const Group& group, const RecoveryPlan& plan) {
+bool MayHaveContinued(const Group& group, const RecoveryPlan& plan) {
   return GenerationNumber(plan.ended) > GenerationNumber(group.Generation()) &&
          !plan.absent.empty();
 }
@@ -497,7 +497,8 @@ class Recovery {
       }
       if (Serves(group) && !NamesCluster(group)) {
         return RefuseRecovery(
-            "the named nodes are blank, and a cluster that serves has called them: name one of "
+            "the named nodes are uninitialized, and a running cluster has contacted them: name one "
+            "of "
             "its nodes to recover it");
       }
       shards.push_back(id);
@@ -512,8 +513,8 @@ class Recovery {
            (!sources_.files().empty() && !sources_.IsForeign(group.known));
   }
 
-  // Returns true if an interrupted run may have left this shard unrecovered: one of its disks is barred, or all of its
-  // nodes are blank and a backup is from its latest generation.
+  // Returns true if an interrupted run may have left this shard unrecovered: one of its disks is fenced, or all of its
+  // nodes are uninitialized and a backup is from its latest generation.
   bool AwaitsItsTurn(const Group& group) const {
     const uint64_t generation = group.Generation();
     const auto fenced = [generation](const identity::Surveyed& node) {
@@ -537,8 +538,8 @@ class Recovery {
   }
 
   // Keeps an unattended job from recovering twice: fails if a node does not answer, because the job's last run may have
-  // begun a new generation there. The members listed in a backup need not answer if blank nodes at other addresses
-  // replace them.
+  // begun a new generation there. The members listed in a backup need not answer if uninitialized nodes at other
+  // addresses replace them.
   Status CheckNotRunBefore(const Group& group, const RecoveryPlan& plan) const {
     const auto is_member = [&group](const identity::Surveyed& node) {
       return identity::FindMember(group.known, identity::AddressOf(node.view->self)) != nullptr;
@@ -650,7 +651,8 @@ class Recovery {
             fmt::format("{} {}", group.shard, old.Generation()));
     if (old.Generation() == 0)
       AddLine("note",
-              "this begins another cluster, which bars no disk and joins no shard of the old one");
+              "this begins another cluster, which neither fences the disks nor joins the shards of "
+              "the old one");
     DescribeKeys(job);
     if (job.start && group.shard == shards::kFirstShard && !options_.from.empty() &&
         !HasAnyData(old))
@@ -659,9 +661,10 @@ class Recovery {
     const uint64_t kept = job.plan.initial_members.front().view->membership.generation;
     if (!replaces_keys() && kept < old.Generation())
       AddLine("loses", fmt::format("all writes after generation {}", GenerationNumber(kept)));
-    if (MayHaveGoneOn(old, job.plan))
+    if (MayHaveContinued(old, job.plan))
       AddLine("loses",
-              "all writes of an earlier recovery, if the nodes that do not answer have gone on");
+              "all writes of an earlier recovery, if the nodes that do not answer have continued "
+              "to serve");
     DescribeUsers(job);
     for (const identity::Reservation& reservation : job.plan.record.reservations)
       ShowLine("uses", NameNode(*group.Find(reservation.node)));
@@ -709,7 +712,8 @@ class Recovery {
                       GenerationNumber(file.meta.membership.generation), in(job.slots.of_file[i])),
           "");
       if (file.ends_early)
-        AddLine("note", file.origin + " ends there: its shard was idle, or its archiver is behind");
+        AddLine("note",
+                file.origin + " ends there: its shard was idle, or its archiver is lagging");
     }
     for (const SourceFile& file : sources_.files()) facts_ += file.name;
     if (!options_.from.empty() && job.slots.kept != job.owned)
@@ -742,8 +746,8 @@ class Recovery {
                            ", if their source has handed them over");
   }
 
-  // Prints the losses of a shard that lacks acknowledged writes (State::kNeedsRecovery). The cause is an old copy of its disks
-  // or, if it has lost slots, possibly another shard's recovery.
+  // Prints the losses of a shard that lacks acknowledged writes (State::kNeedsRecovery). The cause is an old copy of
+  // its disks or, if it has lost slots, possibly another shard's recovery.
   void DescribeMissingWrites(const Job& job) const {
     if (job.ceded.empty())
       return ShowLine("loses", "all later writes, because these disks are an older copy");
@@ -848,7 +852,7 @@ class Recovery {
   Status CarryOut(std::vector<Job>& jobs) {
     for (const Job& job : jobs)
       KIWI_RETURN_IF_ERROR(Rehearse(job).WithContext("nothing was changed"));
-    // Stop (bar) the disks of all shards after the first now, so that no slot moves from one of them to a shard that is
+    // Fence the disks of all shards after the first now, so that no slot moves from one of them to a shard that is
     // already recovered.
     for (const Job& job : std::span(jobs).subspan(1)) {
       for (const identity::Surveyed& node : job.plan.initial_members)
@@ -865,7 +869,7 @@ class Recovery {
         if (survivor != nullptr && job.request.source == Source::kFile)
           KIWI_RETURN_IF_ERROR(nodes_.Call(survivor->address, identity::ReadUsers{}).status());
         KIWI_RETURN_IF_ERROR(Survey());
-        // Plan the slots again, because the balancer may have moved some before the disks were barred. Slots that have
+        // Plan the slots again, because the balancer may have moved some before the disks were fenced. Slots that have
         // come from other shards keep their keys.
         KIWI_RETURN_IF_ERROR(PlanSlots(plan, planned_, &now));
         if ((job.slots.emptied | job.arriving).Contains(now.slots.emptied | now.arriving))
@@ -891,7 +895,7 @@ class Recovery {
     return {};
   }
 
-  // Completes plan.record, the founding record, with the commands that set the users and the shard state. If the data
+  // Completes plan.record, the bootstrap record, with the commands that set the users and the shard state. If the data
   // come from a file, also builds and uploads that file.
   Status Prepare(const Job& job, RecoveryPlan& plan) {
     const bool first = job.group().shard == shards::kFirstShard;
@@ -920,8 +924,8 @@ class Recovery {
   }
 
   // Waits until the nodes have the data and a leader. Unless `id` is kNoShard, also waits until the shard has passed
-  // its check-in (cluster/shards/core/check_in.h). If `record` is set, it is sent to the other founders once the first one has
-  // taken it, in case they missed it.
+  // its check-in (cluster/shards/core/check_in.h). If `record` is set, it is sent to the other initial members once the
+  // first one has taken it, in case they missed it.
   Status AwaitService(const std::vector<identity::Surveyed>& initial_members, ShardId id,
                       uint64_t generation, const identity::JoinToken* record = nullptr) {
     std::vector<Address> addresses;

@@ -350,7 +350,8 @@ class Surveyor {
   identity::Nodes& nodes_;
   uint64_t cluster_id_ = 0;
   ClusterSurvey cluster_;
-  std::vector<Surveyed> uninitialized_;  // Nodes that are blank or silent, and know no member.
+  std::vector<Surveyed>
+      uninitialized_;  // Nodes that are uninitialized or silent, and know no member.
 };
 
 }  // namespace

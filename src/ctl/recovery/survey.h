@@ -88,14 +88,14 @@ struct ClusterSurvey {
   bool HasDiskAt(const Address& address) const;
 };
 
-// Surveys the nodes at `addresses`, and all shards that they know of. If all those nodes are blank, they stand in for
-// the cluster of `files`, unless it still runs elsewhere. Blank nodes that no shard expects go to `newcomers_shard`, or
-// else to the only shard. Returns kBusy if no node answers.
+// Surveys the nodes at `addresses`, and all shards that they know of. If all those nodes are uninitialized, they stand
+// in for the cluster of `files`, unless it still runs elsewhere. Uninitialized nodes that no shard expects go to
+// `newcomers_shard`, or else to the only shard. Returns kBusy if no node answers.
 Result<ClusterSurvey> SurveyCluster(identity::Nodes& nodes, const std::vector<Address>& addresses,
                                     std::span<const SourceFile> files,
                                     shards::ShardId newcomers_shard);
 
-// Returns the node with the newest data among `founders`, the members of the recovered shard.
+// Returns the node with the newest data among `initial_members`, the members of the recovered shard.
 Survivor FindSurvivor(std::span<const identity::Surveyed> initial_members);
 
 // Returns the node of any shard that has the newest ACL users, even on a damaged disk, or null. The node with the id

@@ -76,8 +76,8 @@ Status MoveSlots(DirectoryClient* directory, const SlotMove& move,
 
 // Each command prints its plan and progress, and succeeds only when all is done. With `dry_run` it changes nothing.
 
-// Makes a shard of the blank nodes with these raft addresses, unless they are one, and waits until it serves. With
-// `rebalance`, it then moves slots there.
+// Makes a shard of the uninitialized nodes with these raft addresses, unless they are one, and waits until it serves.
+// With `rebalance`, it then moves slots there.
 Status AddShard(DirectoryClient* directory, const std::vector<std::string>& nodes, bool rebalance,
                 bool dry_run);
 

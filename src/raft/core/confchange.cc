@@ -53,7 +53,7 @@ bool BeginsNewLog(const Membership& current, const Member& member) {
   return known != nullptr && known->disk_id != 0 && known->disk_id != member.disk_id;
 }
 
-// Checks that a step names each member record of `change`. A member with a new log (a new incarnation) has lost its
+// Checks that a step names each member record of `change`. A member with a new log (a new disk id) has lost its
 // votes and acknowledgements, so its step must be kAddLearner.
 Status CheckRecords(const Membership& current, const ConfChange& change) {
   for (const Member& member : change.members) {

@@ -98,10 +98,10 @@ enum class StateTrust : uint8_t {
 
 class Core {
  public:
-  // `log` must outlive the core. Founding nodes start with the same stored Membership, or with no
+  // `log` must outlive the core. Initial members start with the same stored Membership, or with no
   // roles and an empty log. A node without roles votes, but never campaigns, and needs a snapshot
   // first. Returns kCorruption if the stored state is inconsistent, kConfig for invalid options, or
-  // the log's read error. A node that lost its log must return as a learner with a new incarnation,
+  // the log's read error. A node that lost its log must return as a learner with a new disk id,
   // because the leader relies on the old log's acknowledgements.
   static Result<std::unique_ptr<Core>> Create(const CoreOptions& options, const LogReader* log);
 

@@ -87,7 +87,7 @@ enum class ConfChangeTransition : uint8_t {
 struct ConfChange {
   ConfChangeTransition transition = ConfChangeTransition::kAuto;
   std::vector<ConfChangeStep> steps;  // empty: leave the joint configuration
-  // New records of the nodes named by the steps. A new incarnation in a record means that the member has a new log. Its
+  // New records of the nodes named by the steps. A new disk id in a record means that the member has a new log. Its
   // step must then be kAddLearner, even for a voter, and the leader replicates to it from scratch.
   std::vector<Member> members;
 

@@ -147,7 +147,7 @@ void Core::SendSnapshot(Progress& pr) {
 }
 
 // Returns true if the snapshot has the current Membership::generation, and reaches the index of its own membership. No
-// log entry holds a generation's first membership, and only the node whose data founded the generation has the entries
+// log entry holds a generation's first membership, and only the node whose data seeded the generation has the entries
 // before it. With an older snapshot, a follower would keep an outdated membership, or could be elected without those
 // entries.
 bool Core::MaySend(const SnapshotMeta& snapshot) const {

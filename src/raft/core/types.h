@@ -84,14 +84,14 @@ struct Membership {
   std::vector<NodeId> voters_outgoing;  // not empty: in a joint configuration
   std::vector<NodeId> learners_next;    // become learners when the joint configuration is left
   bool auto_leave = false;
-  // Index of the entry that produced this record, or 0 at founding. Replaying a change at or below
+  // Index of the entry that produced this record, or 0 at bootstrap. Replaying a change at or below
   // this index has no effect.
   LogIndex index = 0;
   // Term of the entry that last changed the voters. 0 if none did, or if there are two voters and a
   // later change has confirmed them (Core::MaybeConfirmVoters).
   Term voters_term = 0;
   // cluster_id, shard and generation identify the Raft group, and never change within it. A forced recovery (kiwi-ctl
-  // recover) founds a new group with a higher generation. See docs/decisions/080.
+  // recover) starts a new Raft group with a higher generation. See docs/decisions/080.
   uint64_t cluster_id = 0;
   uint32_t shard = 1;
   uint64_t generation = 0;

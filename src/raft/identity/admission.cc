@@ -12,14 +12,15 @@
 
 namespace kiwi::identity {
 
-// --- Founding a group ---
+// --- Bootstrapping a Raft group ---
 
 namespace {
 
 Status CheckInitialMember(const Surveyed& node, size_t count) {
   const std::string at = node.address.ToString();
   if (!node.view) return {StatusCode::kBusy, at + " does not answer (" + node.error + ")"};
-  if (!node.view->uninitialized()) return {StatusCode::kInvalidArgument, at + " is not blank"};
+  if (!node.view->uninitialized())
+    return {StatusCode::kInvalidArgument, at + " is already initialized"};
   if (node.view->caller) {
     return {StatusCode::kInvalidArgument, "the cluster of " + node.view->caller->ToString() +
                                               " has a member at " + at + ", and calls it"};
@@ -27,7 +28,7 @@ Status CheckInitialMember(const Surveyed& node, size_t count) {
   if (node.view->called_as != 0) {
     return {StatusCode::kInvalidArgument,
             at + " belongs to shard " + std::to_string(node.view->called_as) +
-                " of a cluster that calls it; kiwi-ctl recover shows how to go on"};
+                " of a cluster that calls it; run kiwi-ctl recover to see the options"};
   }
   // Refuse if the node lists more peers than were named, because an omitted peer may have the cluster's data.
   if (!node.view->peers.may_add && node.view->peers.listed.size() >= count)
@@ -84,8 +85,8 @@ Result<JoinToken> PlanBootstrap(std::span<const Surveyed> nodes, uint64_t cluste
     KIWI_RETURN_IF_ERROR(CheckInitialMember(node, nodes.size()));
     initial_members.push_back(&*node.view);
   }
-  // Sort the founders, so that two concurrent attempts contact the same node first. That node accepts only one of their
-  // Tickets, so only one cluster is founded.
+  // Sort the initial members, so that two concurrent attempts contact the same node first. That node accepts only one
+  // of their join tokens, so only one cluster is bootstrapped.
   std::ranges::sort(initial_members, {}, [](const NodeView* node) {
     return std::tuple(CloneOf(*node).empty(), node->self.id, AddressOf(node->self));
   });
@@ -125,8 +126,8 @@ Status CheckUnspent(std::span<const Surveyed> nodes, const JoinToken& record) {
   if (unspent.size() == record.reservations.size()) return {};
   if (!unspent.empty()) {
     return {StatusCode::kInvalidArgument,
-            "only some founders have the blank disks that the record names; name all of them, or "
-            "see with kiwi-ctl recover whether one has data"};
+            "only some initial members still have the uninitialized disks that the bootstrap "
+            "record names; name all of them, or run kiwi-ctl recover to see whether one has data"};
   }
   return {StatusCode::kInvalidArgument,
           "cluster " + std::to_string(record.membership.cluster_id) +
@@ -206,11 +207,11 @@ Result<JoinToken> Admit(const raft::Membership& membership, raft::NodeId leader,
                         const NodeView& node, const raft::Member* known, bool running,
                         Entropy entropy) {
   const std::string at = AddressOf(node.self).ToString();
-  // Admission discards the disk's data. Without an operator, that is safe only if the disk is blank, or if the current
-  // generation of the group has removed it.
+  // Admission discards the disk's data. Without an operator, that is safe only if the disk is uninitialized, or if the
+  // current generation of the group has removed it.
   if (!node.uninitialized() &&
       (!node.removed || node.membership.generation != membership.generation))
-    return Refused(at + " is not blank");
+    return Refused(at + " is already initialized");
   if (known != nullptr) {
     if (!running && known->id != leader)
       return Appoint(membership, leader, node, known->id, entropy);
@@ -271,7 +272,7 @@ bool HasTaken(const NodeView& self, const JoinToken& token) {
 
 const JoinToken* OfferedRecord(const NodeView& self, const NodeView& other) {
   if (!other.record || other.fenced() || !CheckToken(self, *other.record).ok()) return nullptr;
-  // The donor, whose data found the group, never takes the record from another node. The others got the record from the
+  // The donor, whose data seed the group, never takes the record from another node. The others got the record from the
   // donor, so a donor that lacks it must be running on an older copy of its disk.
   return FindReservation(*other.record, self)->node == other.record->donor ? nullptr
                                                                            : &*other.record;

@@ -31,7 +31,7 @@ struct Ask {
   static auto Fields(auto& r) { return std::tie(r.from); }
 };
 
-// Makes the node join the group that `ticket` describes. The node replies once that is durable, and then restarts.
+// Makes the node join the group that `token` describes. The node replies once that is durable, and then restarts.
 struct Adopt {
   JoinToken token;
 
@@ -53,8 +53,8 @@ struct Fence {
 };
 
 // Makes the node write its applied state, or the checkpoint of a damaged disk, to its staged file, and returns the
-// file's name. A node has at most one staged file, in the format of a backup. JoinToken::staged can make it the data of a
-// new group.
+// file's name. A node has at most one staged file, in the format of a backup. JoinToken::staged can make it the data of
+// a new group.
 struct StageOwn {
   static auto Fields(auto&) { return std::tie(); }
 };
@@ -94,7 +94,7 @@ struct CheckRestart {
   static auto Fields(auto& r) { return std::tie(r.needs_keys); }
 };
 
-// Returns the node's newest ACL users, encoded by commands::EncodeUsers. A barred node (see Bar) first applies its
+// Returns the node's newest ACL users, encoded by commands::EncodeUsers. A fenced node (see Fence) first applies its
 // whole log.
 struct ReadUsers {
   static auto Fields(auto&) { return std::tie(); }
@@ -125,9 +125,9 @@ std::vector<Surveyed> Survey(Nodes& nodes, std::span<const Address> addresses,
 // Sends CheckRestart. The error names the address. It is kBusy if the node is silent or restarting,
 // and otherwise kInvalidArgument.
 Result<Peers> SurveyRestart(Nodes& nodes, const Address& address, bool needs_keys);
-// Sends the founding `record` to the nodes in record.seats, at their addresses in `surveyed`. Succeeds once the first
-// of them has it, because the nodes also pass it to each other. If the record has a donor, only the donor is sent it.
-// The donor passes it on after loading its data, so that no other node gives up its own data before then.
+// Sends the bootstrap `record` to the nodes in record.reservations, at their addresses in `surveyed`. Succeeds once the
+// first of them has it, because the nodes also pass it to each other. If the record has a donor, only the donor is sent
+// it. The donor passes it on after loading its data, so that no other node gives up its own data before then.
 Status Deliver(Nodes& nodes, std::span<const Surveyed> surveyed, const JoinToken& record);
 
 }  // namespace kiwi::identity

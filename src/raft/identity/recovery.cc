@@ -62,7 +62,7 @@ Result<std::vector<Surveyed>> ChooseInitialMembers(const RecoveryRequest& reques
   const auto silent = std::ranges::find_if(nodes, [](const Surveyed& node) { return !node.view; });
   const std::string why =
       silent == nodes.end() ? "" : " (" + silent->address.ToString() + ": " + silent->error + ")";
-  if (initial_members.empty()) return Impossible("no node of the group answers" + why);
+  if (initial_members.empty()) return Impossible("no node of the cluster answers" + why);
   // If no node knows the old cluster id, a silent node could never be told that its group has ended, so all must
   // answer.
   if (group.cluster_id == 0 && silent != nodes.end())
@@ -84,8 +84,8 @@ Result<std::vector<Surveyed>> ChooseInitialMembers(const RecoveryRequest& reques
   return initial_members;
 }
 
-// Adds each founder to record->seats. A founder gets the id of the old member at its address, except that a donor with
-// an intact disk keeps its own id.
+// Adds each initial member to record->reservations. Each gets the id of the old member at its address, except that a
+// donor with an intact disk keeps its own id.
 void AssignReservations(std::span<const Surveyed> initial_members, const raft::Membership& group,
                         Entropy entropy, JoinToken* record) {
   for (const Surveyed& initial_member : initial_members) {
@@ -243,7 +243,7 @@ Result<RecoveryPlan> PlanRecovery(const RecoveryRequest& request, std::span<cons
   const bool alone = request.source == Source::kSurvivors && CannotShare(donor);
   AssignRoles(alone ? 1 : donor.peers.voters_max, &record);
   KIWI_RETURN_IF_ERROR(CheckAddresses(record.membership));
-  if (!record.Valid()) return Impossible("the answers of the nodes give no valid founding record");
+  if (!record.Valid()) return Impossible("the answers of the nodes give no valid bootstrap record");
   return plan;
 }
 
@@ -251,7 +251,7 @@ Result<RecoveryPlan> Recover(Nodes& nodes, const RecoveryRequest& request,
                              const RecoveryPlan& confirmed, Entropy entropy,
                              FunctionRef<Status(RecoveryPlan&)> prepare) {
   const raft::Membership& successor = confirmed.record.membership;
-  // Send Bar to the leader last, so that it has applied everything that the group has acknowledged.
+  // Send Fence to the leader last, so that it has applied everything that the group has acknowledged.
   std::vector<Surveyed> order = confirmed.initial_members;
   std::ranges::stable_partition(
       order, [](const Surveyed& node) { return node.view->leader != node.view->self.id; });

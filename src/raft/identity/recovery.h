@@ -2,9 +2,9 @@
 // node, the donor, supplies the data. This is the only procedure that may lose acknowledged writes.
 //
 // 1. Plan. The operator sees the losses, and consents.
-// 2. Bar every disk that answers, so that it acknowledges nothing more in the old generation.
+// 2. Fence every disk that answers, so that it acknowledges nothing more in the old generation.
 // 3. Plan again, now that the logs are frozen. Stop if more would be lost.
-// 4. Deliver the founding record to the donor, which passes it on.
+// 4. Deliver the bootstrap record to the donor, which passes it on.
 //
 // After an interruption the procedure starts over, with a later generation. No disk gives up its
 // data before the donor has begun the generation.
@@ -43,10 +43,12 @@ struct RecoveryPlan {
   // The newest Membership::generation that any node knows. If the donor's data are of an earlier one, all writes of
   // this generation are lost.
   uint64_t ended = 0;
-  // The JoinToken that founds the new group, with the donor first in `seats`. Absent members stay as learners, so that the
-  // group keeps contacting their addresses. It can then bar an old disk that returns there, or admit a blank one.
+  // The JoinToken that bootstraps the new group, with the donor first in `reservations`. Absent members stay as
+  // learners, so that the group keeps contacting their addresses. It can then fence an old disk that returns there, or
+  // admit an uninitialized one.
   JoinToken record;
-  std::vector<Surveyed> initial_members;  // The nodes that take part, in the order of record.seats.
+  std::vector<Surveyed>
+      initial_members;  // The nodes that take part, in the order of record.reservations.
   // Members that do not answer, or at whose address a node of another group answers. They may still be serving, and
   // must be stopped. If no node knows the members, this lists the silent addresses, with id 0.
   std::vector<raft::Member> absent;
@@ -66,7 +68,7 @@ Result<RecoveryPlan> PlanRecovery(const RecoveryRequest& request, std::span<cons
                                   Entropy entropy);
 // Performs steps 2 to 4 above, and returns the final plan, or kBusy if that would lose more than `confirmed`. Calls
 // `prepare` with the final plan while the old logs are frozen. `prepare` must add record.commands; with Source::kFile
-// it must also upload the file to the first founder, and set record.staged.
+// it must also upload the file to the first initial member, and set record.staged.
 Result<RecoveryPlan> Recover(Nodes& nodes, const RecoveryRequest& request,
                              const RecoveryPlan& confirmed, Entropy entropy,
                              FunctionRef<Status(RecoveryPlan&)> prepare);

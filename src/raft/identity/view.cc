@@ -75,8 +75,8 @@ void AddReservation(const NodeView& node, raft::NodeId id, Entropy entropy, Join
 // --- Conditions ---
 
 std::string_view NameOf(State state) {
-  constexpr std::array<std::string_view, 5> kNames = {"serving", "waiting", "blank", "behind",
-                                                      "barred"};
+  constexpr std::array<std::string_view, 5> kNames = {"serving", "waiting", "uninitialized",
+                                                      "needs-recovery", "fenced"};
   return kNames[static_cast<size_t>(state)];
 }
 
@@ -87,7 +87,7 @@ std::string Condition::ToString() const {
       "; kiwi-ctl add makes it a member",
       "; kiwi-ctl replace ID, with the id that the cluster lists for its address, gives it the "
       "data",
-      "; if this lasts, kiwi-ctl recover shows how to go on",
+      "; if this lasts, run kiwi-ctl recover to see the options",
   };
   return fmt::format("{}: {}{}", NameOf(state), reason, kAdvice[static_cast<size_t>(advice)]);
 }

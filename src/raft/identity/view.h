@@ -1,4 +1,4 @@
-// The types of the identity rules: the view that a node reports of itself, the ticket that gives
+// The types of the identity rules: the view that a node reports of itself, the join token that gives
 // disks their places in a group, and the states in which a node refuses clients. A group is the
 // Raft group of one shard.
 #pragma once
@@ -28,7 +28,7 @@ inline constexpr std::string_view kClonePrefix = "clone-";
 // Returns 64 unpredictable bits at each call.
 using Entropy = FunctionRef<uint64_t()>;
 
-// A generation (Membership::generation) identifies one life of a Raft group, from a founding or recovery to the next
+// A generation (Membership::generation) identifies one life of a Raft group, from a bootstrap or recovery to the next
 // recovery. It packs a time, a counter and random bits, and a later one compares higher. The time orders generations
 // that were begun independently. Operators see only the counter.
 inline constexpr int kGenerationRandomBits = 18;
@@ -65,9 +65,9 @@ struct Reservation {
   bool operator==(const Reservation&) const = default;
 };
 
-// A one-time permission for the disks in `seats` to become members of a Raft group; there is no other way to join. A
-// ticket that begins a generation is called a founding record; a leader issues all others. Taking a ticket gives the
-// disk a new id, the one in `membership`, so no ticket works twice.
+// A one-time permission for the disks in `reservations` to become members of a Raft group; there is no other way to
+// join. A token that begins a generation is called a bootstrap record; a leader issues all others. Taking a token gives
+// the disk a new id, the one in `membership`, so no token works twice.
 struct JoinToken {
   raft::Membership membership;
   std::vector<Reservation> reservations;
@@ -99,9 +99,9 @@ enum class Disk : uint8_t {
   kDamaged,        // cannot be opened
 };
 
-// The options that decide how a node founds or joins a group.
+// The options that decide how a node bootstraps or joins a group.
 struct Peers {
-  std::vector<Address> listed;  // The other nodes that a blank node asks.
+  std::vector<Address> listed;  // The other nodes that an uninitialized node asks.
   Address listed_as;            // This node's own entry in that list, if it has one.
   bool may_add = false;         // May become a new member, and not just replace one.
   bool bootstrap = false;       // raft.bootstrap.
@@ -118,11 +118,12 @@ struct Peers {
 };
 
 struct NodeView {
-  raft::Member self;  // The incarnation is the disk id. A blank node gives its configured id.
+  raft::Member self;  // An uninitialized node gives its configured id.
   Peers peers;
   Disk disk = Disk::kUninitialized;
-  raft::Membership membership;  // Cluster id 0 if the node is blank, or too damaged to know.
-  // The newest generation that a recovery has announced in place of this disk's (see Bar), or 0.
+  raft::Membership
+      membership;  // Cluster id 0 if the node is uninitialized, or too damaged to know.
+  // The newest generation that a recovery has announced in place of this disk's (see Fence), or 0.
   uint64_t fenced_by = 0;
   bool removed = false;      // The group has removed this member, or has replaced its disk.
   bool maybe_short = false;  // The log may lack entries that the node has acknowledged.
@@ -135,13 +136,13 @@ struct NodeView {
   raft::LogIndex applied_index = 0;
   // The name of a file, in backup format, that can seed a new group (StageOwn). Equal contents have equal names.
   std::string staged;
-  // The JoinToken that founded the group, until the group has committed an entry. The founding nodes get it from each
-  // other through this field. Includes the commands only for Hello::whole_record.
+  // The JoinToken that bootstrapped the group, until the group has committed an entry. The initial members get it from
+  // each other through this field. Includes the commands only for Hello::whole_record.
   std::optional<JoinToken> record;
   std::optional<Address> caller;  // A member that has recently sent a Hello (IsCaller).
   std::string damage;             // The error of a damaged disk.
   std::string shard;              // An encoded shards::ShardView, or nothing.
-  // The shard that lists this blank node as a member, according to a recent call from another shard. 0: none.
+  // The shard that lists this uninitialized node as a member, according to a recent call from another shard. 0: none.
   uint32_t called_as = 0;
   // Term and index of the log entry whose ACL users ReadUsers returns, or 0. After damage it may be later than the
   // checkpoint.
@@ -169,7 +170,7 @@ inline bool SameShard(const raft::Membership& a, const raft::Membership& b) {
 }
 // Returns the Reservation that matches the node's address and disk id, or null.
 const Reservation* FindReservation(const JoinToken& token, const NodeView& node);
-// Adds the node to the ticket's seats and membership as member `id`, with a new disk id.
+// Adds the node to the token's reservations and membership as member `id`, with a new disk id.
 void AddReservation(const NodeView& node, raft::NodeId id, Entropy entropy, JoinToken* token);
 
 // A node's answer to Hello, or the reason why there is none.
@@ -207,7 +208,7 @@ struct Condition {
   bool operator==(const Condition&) const = default;
 };
 
-// Returns whether a node that is not blank can serve, and why not. For a blank node, use NextStep.
+// Returns whether a node that is initialized can serve, and why not. For an uninitialized node, use NextStep.
 Condition ConditionOf(const NodeView& node);
 
 }  // namespace kiwi::identity

@@ -1,6 +1,6 @@
 // Encrypts the payloads of entries on their way to the log's engine (docs/formats.md, "Encrypted entries"). An
 // encrypted entry has the type kSealedEntry and carries its wrapped data key, so engines store, check and copy it like
-// any other. Its authentication tag binds it to its index, term and type, and to the incarnation of its log.
+// any other. Its authentication tag binds it to its index, term and type, and to the disk id of its log.
 #pragma once
 
 #include <cstdint>

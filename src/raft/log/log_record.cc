@@ -41,7 +41,7 @@ std::string_view RecordName(std::string_view key) {
   if (key == kMembershipKey) return "the membership";
   if (key == kStateDirKey) return "the state directory";
   if (key == kHardStateKey) return "the hard state";
-  return key == kDiskIdKey ? "the incarnation" : "the snapshot meta";
+  return key == kDiskIdKey ? "the disk id" : "the snapshot meta";
 }
 
 }  // namespace

@@ -7,7 +7,7 @@
 //   'c'  membership             "
 //   'd'  state directory        "
 //   'h'  hard state             "
-//   'i'  incarnation            "
+//   'i'  disk id                "
 //   's'  snapshot meta          "
 //
 // Integers of fixed size are little-endian, except in keys. A checksum covers the rest of its

@@ -9,7 +9,7 @@
 //     kCommand:     db varint · argument count varint · arguments, each length-prefixed
 //     kTransaction: watches (count, each: db · log index varint · flags u8 · key) ·
 //                   command count varint · commands, each like kCommand's body
-//     kOrigin:      node varint · incarnation fixed64 · sequence varint · length varint; the next
+//     kOrigin:      node varint · run_id fixed64 · sequence varint · length varint; the next
 //                   `length` bytes of records were forwarded by that node
 //     kGuard:       length fixed32 · digest fixed64 · user length-prefixed; the next `length` bytes
 //                   of records take effect only if that user's record has this digest
@@ -89,7 +89,7 @@ struct TransactionRecord {
 };
 
 // The node that forwarded the following records. When that node applies them, it finds its proposal
-// by (incarnation, sequence) and answers its clients. Other nodes ignore this record.
+// by (run_id, sequence) and answers its clients. Other nodes ignore this record.
 struct Origin {
   uint64_t node = 0;
   uint64_t run_id = 0;  // identifies the node's process

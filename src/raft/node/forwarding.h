@@ -1,7 +1,7 @@
 // Messages by which a follower forwards writes to the leader (docs/formats.md).
 //
 // The leader puts the records into an entry after a kOrigin record, and all nodes apply them. The
-// follower recognises its own records by incarnation and sequence number, and answers its clients
+// follower recognises its own records by run id and sequence number, and answers its clients
 // itself. So the leader sends back only refusals.
 #pragma once
 
@@ -43,7 +43,7 @@ struct ForwardAnswer {
   bool incomplete = false;  // The leader may have refused further proposals.
 };
 // Decodes the leader's answer to forwarded proposals. Returns no refusals if the answer is addressed to another
-// incarnation, that is, to an earlier process of this node.
+// run id, that is, to an earlier process of this node.
 ForwardAnswer DecodeForwardAnswer(std::string_view answer, uint64_t run_id);
 
 // A follower's proposal on the leader. Release and Failed delete it.

@@ -136,7 +136,7 @@ class PoisonTracker {
   LogIndex poison_skip_index() const { return poison_skip_index_; }
   // Returns nullopt unless the node is stuck, or has executed a record that the cluster skipped.
   std::optional<Hold> hold() const;
-  // Returns this node's report, without `incarnation` and `applied`, which the caller fills in.
+  // Returns this node's report, without `disk_id` and `applied`, which the caller fills in.
   PoisonReport report() const;
 
  private:

@@ -8,7 +8,7 @@
 namespace kiwi::raft {
 namespace {
 
-// Limit of (node, incarnation) pairs that may forward proposals in one term. Each restart of a follower adds one.
+// Limit of (node, run id) pairs that may forward proposals in one term. Each restart of a follower adds one.
 constexpr size_t kSendersMax = 65536;
 
 void MoveAll(std::vector<Proposal*>* from, std::vector<Proposal*>* to) {

@@ -125,7 +125,7 @@ class ProposalTracker {
   NodeId leader_ = kNoNode;
 
   std::deque<Appended> appended_;
-  // Highest sequence number received in this term, by node and incarnation.
+  // Highest sequence number received in this term, by node and run id.
   std::map<std::pair<NodeId, uint64_t>, uint64_t> highest_received_;
 
   ForwardedMap forwarded_;  // by sequence number, so terms never decrease

@@ -285,7 +285,7 @@ void RaftDriver::Step(Message message) {
 
 Status RaftDriver::OfferSnapshot(Message message, std::unique_ptr<SnapshotStage> stage) {
   const std::shared_ptr<SnapshotStage> offered = std::move(stage);
-  Status status(StatusCode::kAborted, "this node is shutting down, or has left its group");
+  Status status(StatusCode::kAborted, "this node is shutting down, or has left its cluster");
   PendingActions actions;
   bool accepted = false;
   {

@@ -56,7 +56,7 @@ class Peer {
     a.disk_id = address.disk_id;
     return a == address;
   }
-  // Returns true if `log` is the incarnation (disk id) that the cluster expects of this peer, or if it expects none.
+  // Returns true if `log` is the disk id that the cluster expects of this peer, or if it expects none.
   bool Accepts(uint64_t log) const {
     const uint64_t known = disk_id.load(std::memory_order_acquire);
     return known == 0 || known == log;
@@ -509,7 +509,7 @@ constexpr size_t kHeldMax = 65536;
 
 bool Transport::Impl::EndIteration() {
   if (restart_.exchange(false, std::memory_order_acq_rel)) {
-    CloseAllLinks(Status(StatusCode::kAborted, "this node's group changed"));
+    CloseAllLinks(Status(StatusCode::kAborted, "this node's cluster or generation changed"));
   }
   if (peers_changed_.exchange(false, std::memory_order_acq_rel)) ReconcilePeers();
   if (held_count_ > 0) ReleaseHeld();
@@ -1081,7 +1081,7 @@ Status Transport::Impl::CheckNotCopy(const PeerIdentity& peer) const {
 Status Transport::Impl::CheckMember(Link& link, const PeerIdentity& peer) {
   KIWI_RETURN_IF_ERROR(CheckNotCopy(peer));
   handler_->OnPeerIdentity(peer);
-  // The peer expects another incarnation of this node, so their data come from different histories of the cluster.
+  // The peer expects another disk id for this node, so their data come from different histories of the cluster.
   // Neither can tell which is current, so refuse without telling the peer that it was removed.
   if (peer.knows != 0 && peer.knows != options_.disk_id) {
     return Deny(Named(peer.id) + " expects another log of node " + std::to_string(options_.self));

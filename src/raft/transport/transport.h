@@ -56,7 +56,7 @@ struct PeerIdentity {
   uint64_t generation = 0;
   NodeId id = kNoNode;
   uint64_t disk_id = 0;     // id of its log
-  uint64_t knows = 0;       // incarnation that it expects of the other side; 0: any
+  uint64_t knows = 0;       // disk id that it expects of the other side; 0: any
   LogIndex membership = 0;  // index of the newest membership change that it has applied
   std::string host;         // address for other nodes
   int port = 0;
@@ -147,7 +147,7 @@ class TransportHandler {
   // refusal.
   virtual void OnToldRemoved(NodeId /*by*/) {}
   // Reports a node that has identified itself with this node's cluster id and generation, on a dialed or an accepted
-  // connection. It is still refused afterwards if SetPeers does not list it, or lists another incarnation.
+  // connection. It is still refused afterwards if SetPeers does not list it, or lists another disk id.
   virtual void OnPeerIdentity(const PeerIdentity& /*peer*/) {}
 };
 

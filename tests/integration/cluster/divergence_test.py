@@ -111,7 +111,7 @@ def test_a_diverged_last_survivor_can_be_recovered(start_cluster):
     for node in lost:
         shutil.rmtree(node.folder)
         node.start(wait=False)
-    wait_until("they are blank", lambda: all(node.status().get("state") == "blank" for node in lost))
+    wait_until("they are uninitialized", lambda: all(node.status().get("state") == "uninitialized" for node in lost))
     assert "have diverged" in try_recover([survivor], "--yes", "--timeout", 3).stdout
     wait_until("it accepts its data", lambda: survivor.ask("RAFT.DIVERGENCE", "ACCEPT") == "OK")
     wait_healthy(cluster)

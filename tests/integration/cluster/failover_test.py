@@ -82,7 +82,7 @@ def test_nodes_come_and_go(cluster):
     wait_equal(cluster.servers)
     assert new.command("GET", "bulk1999") == b"x" * 100
     refused = new.ask("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{follower.raft_port}")
-    assert "only a blank node" in refused, refused
+    assert "only an uninitialized node" in refused, refused
 
     # Its identity outlives a crash.
     new.kill()

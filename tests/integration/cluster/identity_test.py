@@ -1,4 +1,4 @@
-"""A disk may act as a member only by a ticket: founding, cloning, replacing, and the states of docs/operations.md."""
+"""Only a join token makes a disk a member: bootstrap, cloning, replacing, and the states of docs/operations.md."""
 import re
 import shutil
 
@@ -65,10 +65,10 @@ def test_a_node_of_a_new_cluster_does_not_join_the_cluster_that_calls_its_addres
     for node in new.servers:
         node.args["raft.initial-members"] = node.args["raft.initial-members"].replace(address(heir), address(former))
     heir.args["raft.port"] = former.raft_port
-    wait_state(heir.start(wait=False), "blank", "no listed peer belongs to it")
+    wait_state(heir.start(wait=False), "uninitialized", "no listed peer belongs to it")
     for node in set(new.servers) - {heir}:
-        wait_state(node.start(wait=False), "blank")
-    assert heir.command("GET", "key").startswith("LOADING blank")
+        wait_state(node.start(wait=False), "uninitialized")
+    assert heir.command("GET", "key").startswith("LOADING uninitialized")
 
     ok(cluster.leader().command("RAFT.NODE", "REMOVE", former.id))
     new.wait_serving()
@@ -115,7 +115,7 @@ def test_replace_fences_the_disk_of_a_dead_member(cluster):
     dead.kill()
     replace(cluster, dead.id)
     assert cluster.leader().members()[dead.id] == "learner"
-    wait_state(dead.start(wait=False), "barred", "kiwi-ctl replace")
+    wait_state(dead.start(wait=False), "fenced", "kiwi-ctl replace")
     ok(cluster.claimed_leader().command("RAFT.NODE", "REPLACE", dead.id))
     wait_whole(cluster)
     assert quarantined(dead)
@@ -132,12 +132,12 @@ def test_replace_gives_a_running_member_a_new_disk(cluster, leads):
 
 def test_replace_moves_a_member_to_an_uninitialized_node(cluster):
     old, new = cluster.followers()[0], cluster.new_node().start(wait=False)
-    wait_state(new, "blank")
+    wait_state(new, "uninitialized")
     replace(cluster, old.id, address(new))
     cluster.nodes[old.id] = new
     wait_whole(cluster)
     assert new.status()["node_id"] == old.id
-    wait_state(old, "barred")
+    wait_state(old, "fenced")
 
 
 def test_replace_keeps_the_disk_of_a_node_that_asks_meanwhile(start_cluster):
@@ -147,7 +147,7 @@ def test_replace_keeps_the_disk_of_a_node_that_asks_meanwhile(start_cluster):
     old.kill()
     new = cluster.nodes[old.id] = cluster.new_node()
     new.args["raft.initial-members"] = ",".join(f"{node.id}@{address(node)}" for node in cluster.servers)
-    wait_state(new.start(wait=False), "blank", "no member at")
+    wait_state(new.start(wait=False), "uninitialized", "no member at")
     ok(other.command("FAULT.INJECT", "delay", 250, "from", leader.id))  # The node asks during a slow commit.
     succeeded(ctl("replace", "--yes", old.id, address(new), node=leader))
     wait_whole(cluster)
@@ -156,7 +156,7 @@ def test_replace_keeps_the_disk_of_a_node_that_asks_meanwhile(start_cluster):
 def test_a_removed_node_comes_back_as_it_advises(cluster):
     leader, gone = cluster.leader(), cluster.followers()[0]
     succeeded(ctl("remove", "--yes", gone.id, node=leader))
-    wait_state(gone, "barred", "kiwi-ctl replace ID")
+    wait_state(gone, "fenced", "kiwi-ctl replace ID")
     new_id, at = re.search(r"run kiwi-ctl add (\d+) (\S+)", gone.status()["write_fault"]).groups()
     succeeded(ctl("add", new_id, at, node=leader))
     succeeded(ctl("replace", "--yes", new_id, node=leader))
@@ -194,7 +194,7 @@ def uninitialized(cluster, node):
 
 
 def waiting(cluster, node):
-    """The node gets its ticket, but no snapshot reaches it."""
+    """The node gets its join token, but no snapshot reaches it."""
     wipe(node)
     for other in cluster.alive():
         ok(other.command("FAULT.INJECT", "partition", "from", other.id, "to", node.id))
@@ -216,7 +216,7 @@ def fenced(cluster, node):
 
 @pytest.mark.parametrize("cause", [uninitialized, waiting, needs_recovery, fenced])
 def test_each_state_has_one_name_everywhere(start_cluster, cause):
-    cluster, state = start_cluster(STEADY | {"fault.enabled": "yes"}, metrics=True), cause.__name__
+    cluster, state = start_cluster(STEADY | {"fault.enabled": "yes"}, metrics=True), cause.__name__.replace("_", "-")
     node = cluster.leader() if cause is needs_recovery else cluster.followers()[0]
     assert "generation 1," in succeeded(ctl("status", node=node))
     assert list(scrape(node.metrics_port)["kiwi_raft_generation"].samples.values()) == [1]

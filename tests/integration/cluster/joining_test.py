@@ -15,7 +15,7 @@ from testing.resp import RespError, info, ok
 from testing.server import FAULTS, Server
 from testing.wait import wait_until
 
-LOADING = ("LOADING blank: ", "LOADING waiting: ")
+LOADING = ("LOADING uninitialized: ", "LOADING waiting: ")
 
 
 def lone(options=None):
@@ -48,7 +48,7 @@ def test_a_node_joins_by_itself():
         assert info(client)["loading"] == "1"
         assert client.command("CONFIG", "GET", "raft.join")[1] != b""
     assert node.status()["part"] == "joining"
-    wait_state(node, "blank", "does not answer")
+    wait_state(node, "uninitialized", "does not answer")
 
     first = lone({"raft.port": raft_port})
     assert first.ask("SET", "a", "b") == "OK"
@@ -65,7 +65,7 @@ def test_nodes_report_that_nobody_created_the_cluster():
     ports = [free_port() for _ in range(3)]
     nodes = [joiner(",".join(f"127.0.0.1:{p}" for p in ports), port).start(wait=False) for port in ports]
     for node in nodes:
-        wait_state(node, "blank", "run kiwi-ctl create")
+        wait_state(node, "uninitialized", "run kiwi-ctl create")
     ok(nodes[0].command("RAFT.CLUSTER", "INIT"))
     for node in nodes:
         wait_until("it serves", lambda n=node: serves(n))
@@ -94,7 +94,7 @@ def test_a_node_killed_while_joining_still_joins():
 def test_a_node_with_data_joins_no_other_cluster():
     node, other = lone(), lone()
     ok(node.command("SET", "a", "b"))
-    assert "only a blank node" in node.command("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{other.raft_port}")
+    assert "only an uninitialized node" in node.command("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{other.raft_port}")
     node.stop()
     node.args["raft.join"] = f"127.0.0.1:{other.raft_port}"
     assert node.start().command("GET", "a") == b"b"
@@ -141,13 +141,13 @@ def test_a_silent_contact_delays_neither_a_join_nor_a_shutdown():
     with socket.create_server(("127.0.0.1", free_port())) as silent:
         silent.settimeout(60)
         command = ["RAFT.CLUSTER", "JOIN", f"127.0.0.1:{silent.getsockname()[1]}"]
-        wait_state(stopped, "blank")
+        wait_state(stopped, "uninitialized")
         asking = threading.Thread(target=stopped.ask, args=command)
         asking.start()
         with silent.accept()[0]:
             stopped.stop()
         asking.join()
-        wait_state(node, "blank")
+        wait_state(node, "uninitialized")
         ok(node.command(*command, f"127.0.0.1:{first.raft_port}"))
     node.wait_ready()
 
@@ -219,13 +219,13 @@ def test_a_removed_node_disconnects_its_clients(start_cluster):
     assert leader.ask("RAFT.NODE", "REMOVE", node_id) == "OK"
     for client in waits:
         reply = client.read()
-        assert isinstance(reply, RespError) and reply.startswith("LOADING barred: "), reply
+        assert isinstance(reply, RespError) and reply.startswith("LOADING fenced: "), reply
         expect_end(client)
     expect_end(idle)
 
     def refuses():
         reply = removed.ask("GET", "a")
-        return reply and reply.startswith("LOADING barred: the cluster has removed") and all(o in reply for o in others)
+        return reply and reply.startswith("LOADING fenced: the cluster has removed") and all(o in reply for o in others)
     assert refuses(), removed.ask("GET", "a")
     assert removed.status()["part"] == "removed"
     removed.stop()

@@ -32,7 +32,7 @@ def test_nobody_gives_up_its_data_for_a_donor_that_cannot_load_its_own(cluster):
     lost.stop()
     next(donor.folder.glob("state*/checkpoint")).write_bytes(b"damaged")
     assert try_recover([donor], "--yes", "--from-node", donor.id, "--timeout", 2).returncode != 0
-    await_states([donor], "behind")
+    await_states([donor], "needs-recovery")
     recover([donor, other])
     assert donor.command("GET", "key") == b"precious"
 
@@ -92,10 +92,10 @@ def test_a_restore_outranks_generations_that_it_knows_nothing_of(cluster, tmp_pa
     for server in wiped:
         shutil.rmtree(server.folder)
         server.start(wait=False)
-    await_states(wiped, "blank")
+    await_states(wiped, "uninitialized")
     recover(wiped, "--from", backup)
     old.start(wait=False)
-    await_states([old], "barred")
+    await_states([old], "fenced")
     ok(wiped[0].command("SET", "key", 1))
 
 
@@ -106,12 +106,12 @@ def test_a_restore_at_new_addresses_fences_the_original(cluster, tmp_path):
     moved = Cluster(WAIT_FOR_CREATE)
     for server in moved.servers:
         server.start(wait=False)
-    await_states(moved.servers, "blank")
+    await_states(moved.servers, "uninitialized")
     plan = recover(moved.servers, "--from", backup)
     for server in cluster.servers:
         assert f"at 127.0.0.1:{server.raft_port}, which does not answer" in plan
         server.start(wait=False)
-    await_states(cluster.servers, "barred")
+    await_states(cluster.servers, "fenced")
 
 
 def test_a_damaged_node_demands_the_password_of_its_checkpoint(node):

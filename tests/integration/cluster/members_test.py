@@ -114,7 +114,7 @@ def test_the_only_voter_beside_a_learner_restarts():
 
 
 def test_a_promotion_that_would_lose_the_majority_is_refused():
-    """Promoting an absent learner beside a single voter would lose the majority permanently."""
+    """Promoting an absent learner beside a single voter would cause permanent quorum loss."""
     cluster = grown(1)
     only = cluster.nodes[1]
     assert only.ask("RAFT.NODE", "ADD", 2, f"127.0.0.1:{free_port()}") == "OK"

@@ -31,7 +31,7 @@ class NodeSet:
             self.nodes[number].start(wait=False)
 
     def create(self, *numbers):
-        """Starts these nodes, and founds a cluster of the first three."""
+        """Starts these nodes, and bootstraps a cluster of the first three."""
         self.start(*numbers)
         others = [f"{PATTERN.replace('*', str(number))}:{self.nodes[0].raft_port}" for number in (1, 2)]
         wait_until("the cluster exists", lambda: isinstance(self.nodes[0].ask("RAFT.CLUSTER", "INIT", *others), list))
@@ -99,10 +99,10 @@ def test_initial_members_without_disks_form_no_second_cluster(tmp_path):
     nodes.kill(0, 1, 2, lose_disk=True)
     nodes.start(0, 1, 2)
     for number in range(3):
-        wait_state(nodes.nodes[number], "blank", "127.0.0.13:")
+        wait_state(nodes.nodes[number], "uninitialized", "127.0.0.13:")
     nodes.start(3)
     for number in range(3):
-        wait_state(nodes.nodes[number], "blank", "has no leader")
+        wait_state(nodes.nodes[number], "uninitialized", "has no leader")
         assert isinstance(nodes.nodes[number].command("GET", "key"), RespError)
 
 
@@ -158,7 +158,7 @@ def test_a_removed_node_keeps_its_data_from_a_later_cluster(tmp_path):
     nodes.settle(3)
     nodes.resize(4)
     nodes.nodes[3].resume()
-    wait_state(nodes.nodes[3], "barred", "is not blank")
+    wait_state(nodes.nodes[3], "fenced", "is already initialized")
     assert nodes.nodes[3].status()["cluster_id"] == cluster_id
 
 

@@ -1,4 +1,4 @@
-"""`kiwi-ctl recover` goes on with what the nodes still have, and old disks are barred (docs/operations.md)."""
+"""`kiwi-ctl recover` recovers from the data that the nodes still have, and fences old disks (docs/operations.md)."""
 import os
 import pty
 import re
@@ -56,8 +56,8 @@ def test_one_command_recovers_from_the_survivor_and_fences_old_disks(start_clust
     for server in (first, second):
         server.start(wait=False)
     for server in (first, second):
-        await_state(server, "barred")
-        assert error_of(server.command("SET", "key", "old")).startswith("LOADING barred")
+        await_state(server, "fenced")
+        assert error_of(server.command("SET", "key", "old")).startswith("LOADING fenced")
     advice = succeeded(try_recover([first], "--yes"))
     assert "nothing to recover" in advice and f"replace {first.id}" in advice
     for server in (first, second):
@@ -75,7 +75,7 @@ def test_wiped_members_bootstrap_no_second_cluster_beside_the_survivor(cluster, 
     survivor.stop()
     survivor.start(wait=False)
     wipe(lost[0])
-    await_state(lost[0], "blank")
+    await_state(lost[0], "uninitialized")
     recover([lost[0]])
     wipe(lost[1])
     for server in cluster.servers:
@@ -87,7 +87,7 @@ def test_nothing_changes_without_consent_to_the_present_plan(cluster):
     plan = re.search(r"--plan (\w+)", refusal(try_recover([survivor])))[1]
     assert "not the plan" in refusal(try_recover([survivor], "--plan", plan, "--empty"))
     assert "generation 1, not 2" in refusal(try_recover([survivor], "--yes", "--generation", 2))
-    assert survivor.status()["generation"] == 1 and survivor.status()["state"] != "barred"
+    assert survivor.status()["generation"] == 1 and survivor.status()["state"] != "fenced"
     succeeded(try_recover([survivor], "--plan", plan))
     assert "nothing to recover" in recover([survivor], "--generation", 1, "--from", "/an/expired/backup")
 
@@ -158,7 +158,7 @@ def test_the_operator_chooses_the_history_of_a_diverged_member(cluster, tmp_path
         server.start(wait=False)
     wait_until("they take a write", lambda: older[0].ask("SET", "key", "second history") == "OK")
     keeper.start(wait=False)
-    await_state(keeper, "behind")
+    await_state(keeper, "needs-recovery")
     assert "loses" in recover(cluster.servers, "--from-node", keeper.id)
     assert [server.command("GET", "key") for server in cluster.servers] == [b"first history"] * 3
 
@@ -169,7 +169,7 @@ def test_a_single_node_with_a_damaged_log_goes_on_from_its_checkpoint(node):
     ok(node.command("SET", "later", 1))
     node.kill()
     shutil.rmtree(node.folder / "log")
-    await_state(node.start(wait=False), "behind")
+    await_state(node.start(wait=False), "needs-recovery")
     assert "its log is damaged" in recover([node])
     assert node.command("MGET", "saved", "later") == [b"1", None]
 
@@ -202,16 +202,16 @@ def test_create_bootstraps_once_with_a_record(start_cluster, tmp_path):
         for server in cluster.servers:
             wipe(server)
         for server in cluster.servers:
-            await_state(server, "blank")
+            await_state(server, "uninitialized")
 
     assert "the nodes form" in succeeded(create("--record", tmp_path / "late"))
     wipe_all()
     assert "was created before" in refusal(create("--record", tmp_path / "late"))
     succeeded(create("--record", record, "--record-only"))
-    assert cluster.servers[0].status()["state"] == "blank"
+    assert cluster.servers[0].status()["state"] == "uninitialized"
     cluster.servers[2].kill()
-    assert refusal(create("--record", record, seconds=1)) and cluster.servers[0].status()["state"] == "blank"
-    await_state(cluster.servers[2].start(wait=False), "blank")
+    assert refusal(create("--record", record, seconds=1)) and cluster.servers[0].status()["state"] == "uninitialized"
+    await_state(cluster.servers[2].start(wait=False), "uninitialized")
     assert "created" in succeeded(create("--record", record))
     ok(cluster.servers[2].command("SET", "key", 1))
     assert "the nodes form" in succeeded(create("--record", record))
@@ -228,7 +228,7 @@ def test_a_wiped_member_starts_no_empty_rival_of_its_silent_peers(cluster):
     for server in others:
         server.kill()
     wipe(first)
-    await_state(first, "blank")
+    await_state(first, "uninitialized")
     assert "no node knows the cluster" in refusal(try_recover([first], "--empty", "--yes"))
 
 

@@ -71,7 +71,7 @@ def test_init_on_a_member_only_describes_its_cluster(cluster):
 def test_join_tries_each_contact():
     first, second = (Server({"raft.node-id": i, "raft.port": free_port()}).start(wait=False) for i in (1, 2))
     create([first])
-    wait_state(second, "blank")
+    wait_state(second, "uninitialized")
     assert second.command("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{free_port()}", f"127.0.0.1:{first.raft_port}") == "OK"
     wait_until("the node is a member", lambda: 2 in first.members())
 

@@ -216,7 +216,7 @@ def test_a_removed_host_joins_again_with_its_certificate():
 def test_a_restore_elsewhere_notices_the_running_original(tmp_path, args, reason):
     succeeded(ctl("backup", tmp_path / "backup", node=initial_member(args)))
     uninitialized = machine(2).start(wait=False)
-    wait_state(uninitialized, "blank")
+    wait_state(uninitialized, "uninitialized")
     certificate = certificates.shared_ca().issue("operator", [uninitialized.args["raft.bind"]])
     words = ["recover", "--yes", "--from", tmp_path / "backup", address(uninitialized)]
     assert reason in refusal(ctl(*certificate.cli_args(), *words, env={"KIWI_RAFT_SECRET": SECRET}))

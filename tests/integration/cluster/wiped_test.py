@@ -69,7 +69,7 @@ def test_an_emptied_member_does_not_vote(cluster):
     empty(emptied)
     late.start(wait=False)
     emptied.start(wait=False)
-    wait_state(emptied, "blank", "has no leader")
+    wait_state(emptied, "uninitialized", "has no leader")
     for _ in range(3):  # Each waits for a leader for longer than an election takes.
         refuses(late)
         refuses(emptied)
@@ -133,7 +133,7 @@ def test_a_cluster_begins_with_all_its_members():
     for node in present:
         node.start(wait=False)
     for node in present:
-        wait_state(node, "blank", f"127.0.0.1:{third.raft_port} does not answer")
+        wait_state(node, "uninitialized", f"127.0.0.1:{third.raft_port} does not answer")
         refuses(node)
     assert "name all nodes" in present[0].command("RAFT.CLUSTER", "INIT", *(
         f"127.0.0.1:{node.raft_port}" for node in present[:1]))
@@ -158,7 +158,7 @@ def test_the_emptied_first_node_of_a_grown_cluster_bootstraps_no_other(others_ru
     empty(first)
     first.start(wait=False)
     if not others_run:
-        wait_state(first, "blank", "kiwi-ctl recover")
+        wait_state(first, "uninitialized", "kiwi-ctl recover")
         refuses(first)
     for node in others:
         node.start(wait=False)
@@ -194,12 +194,12 @@ def test_a_duplicate_node_id_does_no_harm(cluster):
     """The duplicate disturbs no member, and takes the original's place once that is gone."""
     first = cluster.followers()[0]
     second = Server({**first.args, "raft.port": free_port()}).start(wait=False)
-    wait_state(second, "blank", f"node {first.id} is running")
+    wait_state(second, "uninitialized", f"node {first.id} is running")
     cluster.wait_serving(60)
     first.stop()
     cluster.nodes[first.id] = second
     wait_voter(cluster, first.id)
-    wait_state(first.start(wait=False), "barred")
+    wait_state(first.start(wait=False), "fenced")
     cluster.wait_serving(60)
 
 

@@ -443,7 +443,7 @@ def test_the_guide_undoes_a_flush(tmp_path):
     for machine in (1, 2, 3):
         machines.start(machine)
     for server in machines.servers.values():
-        server.wait_ready()  # A recovery bars a node that is still restarting.
+        server.wait_ready()  # A recovery fences a node that is still restarting.
     node = machines.servers[1]
     wait_until("the cluster takes writes", lambda: node.ask("SET", "saved", "yes") == "OK")
     flushed, position = False, ""

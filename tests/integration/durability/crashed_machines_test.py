@@ -141,7 +141,7 @@ def test_a_node_with_writes_that_a_recovery_lost_is_fenced(cluster, compacted):
     assert others[0].ask("GET", "lost99") is None
 
     keeper.start(wait=False)
-    await_state(keeper, "barred")
+    await_state(keeper, "fenced")
     succeeded(ctl("replace", "--yes", keeper.id, node=others[0]))
     wait_until("it is caught up", lambda: keeper.ask("GET", "after") == b"yes", 30, 0.1)
     assert keeper.ask("GET", "lost99") is None

@@ -79,7 +79,7 @@ def test_a_flipped_bit_is_harmless_or_refused(start_node, engine, chance):
         print(f"flipped a bit of {victim} at offset {flip(victim, chance)}")
         copy.start(wait=False)
         reply = wait_until("the node serves, or reports damage", lambda: copy.check_alive() and re.match(
-            r"PONG|LOADING behind: .*", str(copy.ask("PING"))))[0]
+            r"PONG|LOADING needs-recovery: .*", str(copy.ask("PING"))))[0]
         if reply == "PONG":
             check_served(copy)
         else:

@@ -29,7 +29,7 @@ def keys(server):
 
 def behind(server):
     """Starts a server that must refuse its clients, and returns their error."""
-    return await_state(server.start(wait=False), "behind")
+    return await_state(server.start(wait=False), "needs-recovery")
 
 
 def test_a_node_without_its_log_folder_needs_recovery(tmp_path):

@@ -203,7 +203,7 @@ def test_the_checkpoint_of_another_node_with_the_same_key_is_refused(tmp_path, s
     shutil.copy(find_file(other.folder, "checkpoint"), find_file(own.folder, "checkpoint"))
     for command in (("check", own.folder), ("salvage", own.folder, tmp_path / "salvaged")):
         assert "belongs to another node" in ctl(*command, "--key-file", own.args[KEY_FILE]).stderr
-    assert "belongs to another node" in await_state(own.start(wait=False), "behind")
+    assert "belongs to another node" in await_state(own.start(wait=False), "needs-recovery")
 
 
 def test_the_checkpoint_outlives_a_lost_log(tmp_path, start_node):
@@ -211,7 +211,7 @@ def test_the_checkpoint_outlives_a_lost_log(tmp_path, start_node):
     fill(node)
     node.stop()
     shutil.rmtree(node.folder / "log")
-    await_state(node.start(wait=False), "behind")
+    await_state(node.start(wait=False), "needs-recovery")
     assert "LOADING" in error_of(node.command("RAFT.ROTATE_KEY")), "its files still need the key"
     recover([node])
     node.stop()

@@ -1,4 +1,4 @@
-"""A start carries out a ticket. No kill, full disk or slip on the way loses the donor's data, or founds twice."""
+"""A start applies a join token. No kill, full disk or operator error loses the donor's data or bootstraps twice."""
 import contextlib
 import itertools
 import shutil
@@ -91,7 +91,7 @@ def test_a_recovery_survives_a_kill_at_each_sync(tmp_path, engine, source):
     elif source == "own checkpoint":
         node.stop()
         shutil.rmtree(log)
-        await_state(node.start(wait=False), "behind")
+        await_state(node.start(wait=False), "needs-recovery")
     leave_token_pending(node, *flags)
     write_keys(keys, new_key(), old_key)
     kill_at_each_sync(node, tmp_path)
@@ -130,7 +130,7 @@ def test_a_donor_with_a_full_disk_stays_up_and_continues_once_there_is_space(tmp
     node = ConfiguredServer("", {"raft.checkpoint-bytes": "4mb"}).start()  # Segments then have 1 MB.
     leave_token_pending(node, "--from", tmp_path / "backup")
     node.start(wait=False, command=["prlimit", f"--fsize={2 << 20}", *node.command_line()])
-    assert "File too large" in await_state(node, "behind")
+    assert "File too large" in await_state(node, "needs-recovery")
     node.stop()
     assert data(node.start()) == [b"1", b"1"]
 
@@ -148,7 +148,7 @@ def test_an_initial_member_does_not_take_the_log_folder_of_another(tmp_path):
     first.args["raft.log-dir"] = tmp_path / "log"
     slip = ConfiguredServer("", second.args)
     for node in first, slip, third:
-        await_state(node.start(wait=False), "blank")
+        await_state(node.start(wait=False), "uninitialized")
     with failed_restart(slip):
         ok(first.command("RAFT.CLUSTER", "INIT"))
     first.wait_ready()
@@ -161,7 +161,7 @@ def test_an_initial_member_does_not_take_the_log_folder_of_another(tmp_path):
 def test_an_uninitialized_node_refuses_a_join_token_that_it_could_not_use(slip):
     first = create([Server({"raft.port": free_port()}).start(wait=False)])
     node = ConfiguredServer("", {"raft.port": free_port()})
-    await_state(node.start(wait=False), "blank")
+    await_state(node.start(wait=False), "uninitialized")
     node.file.write_text(slip + "\n")
     assert "could not start again" in node.command("RAFT.CLUSTER", "INIT")
     assert "could not start again" in node.command("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{first.raft_port}")
@@ -184,7 +184,7 @@ def test_a_member_without_its_identity_needs_recovery_until_it_is_replaced(start
     fill(leader)
     lose_identity(node, damaged)
     assert "storage.backend is" in node.refused_start([*node.command_line(), "--storage.backend", "leveldb"])
-    assert "identity" in await_state(node.start(wait=False), "behind")
+    assert "identity" in await_state(node.start(wait=False), "needs-recovery")
     succeeded(ctl("replace", "--yes", node.id, node=leader))
     wait_equal(cluster.servers)
 
@@ -194,7 +194,7 @@ def test_a_single_node_without_its_identity_is_salvaged(tmp_path):
     fill(node)
     lose_identity(node, damaged=False)
     succeeded(ctl("salvage", node.folder, tmp_path / "salvaged"))
-    await_state(node.start(wait=False), "behind")
+    await_state(node.start(wait=False), "needs-recovery")
     recover([node], "--from", tmp_path / "salvaged")
     assert data(node) == [b"1", b"1"]
 
@@ -205,7 +205,7 @@ def test_a_single_node_with_a_damaged_label_is_recovered(start_node):
     node.stop()
     for file in node.folder.glob("data-label*"):
         file.write_text("damage")
-    assert "data-label" in await_state(node.start(wait=False), "behind")
+    assert "data-label" in await_state(node.start(wait=False), "needs-recovery")
     recover([node])
     assert data(node)[0] == b"1"
     assert list(node.folder.glob("quarantine/1/log/*.segment"))
@@ -221,4 +221,4 @@ def test_a_client_that_connects_before_the_bootstrap_keeps_its_connection():
         try:
             wait_until("it serves", lambda: client.command("SET", "key", 1) == "OK")
         except ConnectionError:
-            assert time.monotonic() - begin > 3, "only a founding that takes longer may cut clients off"
+            assert time.monotonic() - begin > 3, "only a bootstrap that takes longer may cut clients off"

@@ -56,7 +56,7 @@ def test_an_intact_node_keeps_its_writes_until_a_recovery(start_cluster, tmp_pat
     intact.start(wait=False)
 
     wait_until("it reports the divergence", lambda: part(intact) == "log_diverged")
-    assert "kiwi-ctl recover" in await_state(intact, "behind")
+    assert "kiwi-ctl recover" in await_state(intact, "needs-recovery")
     assert intact.status()["commit_index"] > 10
     assert "has writes that the leader lacks" in ctl("replace", "--yes", intact.id, node=behind).stderr
     recover(cluster.servers, "--from-node", intact.id)

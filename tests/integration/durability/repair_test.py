@@ -122,7 +122,7 @@ def damage_single_node(victim, damage, tmp_path):
     damage()
     victim.start(wait=False)
     reply = wait_until("the node serves, or reports damage", lambda: victim.check_alive() and re.match(
-        r"PONG|LOADING behind: .*", str(victim.ask("PING"))))[0]
+        r"PONG|LOADING needs-recovery: .*", str(victim.ask("PING"))))[0]
     if reply != "PONG":
         assert "kiwi-ctl recover" in reply
         victim.stop()
@@ -236,7 +236,7 @@ def test_a_log_folder_that_is_not_mounted_is_no_damage(start_cluster, tmp_path):
     log.symlink_to(tmp_path / "mount")
     for prepare in (lambda: None, (tmp_path / "mount").mkdir, (tmp_path / "mount/NOT_MOUNTED").touch):
         prepare()
-        assert "mount that folder" in await_state(node.start(wait=False), "behind")
+        assert "mount that folder" in await_state(node.start(wait=False), "needs-recovery")
         node.stop()
     log.unlink()
     log.symlink_to(tmp_path / "disk")
@@ -252,7 +252,7 @@ def test_a_member_with_a_wiped_log_folder_needs_recovery_until_it_is_replaced(tm
     node = cluster.followers()[0]
     node.kill()
     shutil.rmtree(node.args["raft.log-dir"])
-    await_state(node.start(wait=False), "behind")
+    await_state(node.start(wait=False), "needs-recovery")
     succeeded(ctl("replace", "--yes", node.id, node=leader))
     cluster.wait_serving()
     wait_equal(cluster.servers)
@@ -351,7 +351,7 @@ def test_a_single_node_continues_from_its_checkpoint_once_it_is_recovered(start_
     def files():
         return {path: path.read_bytes() for path in node.folder.rglob("*") if path.is_file() and path.suffix != ".lock"}
     before = files()
-    await_state(node.start(wait=False), "behind")
+    await_state(node.start(wait=False), "needs-recovery")
     assert files() == before
     assert "all later writes" in recover([node])
     assert node.command("KEYS", "*") == [b"saved"]

@@ -79,7 +79,7 @@ def test_a_cluster_that_has_lost_all_disks_keeps_its_id(start_cluster, file):
     back_up(cluster.leader(), file)
     assert f"cluster={cluster_id} shard=1 generation=1" in succeeded(ctl("check", file))
 
-    # Blank nodes elsewhere must not take the place of a cluster that still runs.
+    # Uninitialized nodes elsewhere must not take the place of a cluster that still runs.
     outsider = cluster.new_node().start(wait=False)
     wait_until("it answers", outsider.status)
     assert "still has a node" in refusal(try_recover([outsider], "--yes", "--from", file))
@@ -116,7 +116,7 @@ def test_a_bad_source_or_key_fences_nothing(start_node, file, tmp_path):
     assert node.command("SET", "still", "serving") == "OK" and node.status()["generation"] == 1
 
 
-@pytest.mark.parametrize("moment", ["a disk is barred", "taking a ticket"])
+@pytest.mark.parametrize("moment", ["a disk is fenced", "accepted a join token"])
 def test_an_interrupted_recovery_can_be_repeated(cluster, file, moment):
     ok(cluster.wait_serving().command("SET", "ballast", os.urandom(4 << 20)))
     back_up(cluster.leader(), file)
@@ -125,8 +125,8 @@ def test_an_interrupted_recovery_can_be_repeated(cluster, file, moment):
     tokens = sum(server.log.read_text().count(moment) for server in cluster.servers)
 
     def reached():
-        if moment == "a disk is barred":
-            return any(server.status().get("state") == "barred" for server in cluster.servers)
+        if moment == "a disk is fenced":
+            return any(server.status().get("state") == "fenced" for server in cluster.servers)
         return sum(server.log.read_text().count(moment) for server in cluster.servers) > tokens
     with subprocess.Popen(ctl_command(*on_raft_ports(cluster.servers, "recover", *args)[0])) as process:
         wait_until(moment, lambda: reached() or process.poll() is not None, PROCESS_SECONDS, 0.002)
@@ -171,7 +171,7 @@ def test_a_damaged_node_keeps_its_newest_users(start_node, file, tmp_path, newes
     if newest == "checkpoint":
         (node.folder / "log-summary").write_bytes(older)
     segments(node.folder)[-1].unlink()
-    await_state(node.start(wait=False), "behind")
+    await_state(node.start(wait=False), "needs-recovery")
     assert "WRONGPASS" in error_of(node.command("AUTH", "thief", "stolen"))
     recover([node], *["--from", file] * from_file)
     assert node.command("ACL", "USERS") == [b"default"] and node.command("GET", "saved") == b"yes"
@@ -205,7 +205,7 @@ def test_a_node_without_a_checkpoint_gets_the_users_of_the_backup_only_as_a_last
     find_file(node.folder, "checkpoint").unlink()
     if not has_summary:
         (node.folder / "log-summary").unlink()
-    await_state(node.start(wait=False), "behind")
+    await_state(node.start(wait=False), "needs-recovery")
     assert ("with old passwords" in recover([node], "--from", file)) != has_summary
     assert (b"thief" in node.command("ACL", "USERS")) != has_summary
 
@@ -236,7 +236,7 @@ def test_no_failure_brings_a_deleted_user_back(start_node, file, tmp_path, troub
     if trouble == "damage after the restore":
         node.kill()
         segments(node.folder)[-1].unlink()
-        await_state(node.start(wait=False), "behind")
+        await_state(node.start(wait=False), "needs-recovery")
         recover([node])
     assert node.command("ACL", "USERS") == [b"default"]
 

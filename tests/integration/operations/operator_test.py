@@ -24,7 +24,7 @@ def cluster(start_cluster):
 
 
 def start_uninitialized(server):
-    await_state(server.start(wait=False), "blank")
+    await_state(server.start(wait=False), "uninitialized")
     return server
 
 
@@ -121,7 +121,7 @@ def test_a_node_learns_that_it_was_removed_while_down(cluster):
     del gone.args[ELECTION]  # it would campaign soon
     gone.start(wait=False)
     wait_until("it knows", lambda: gone.status().get("part") == "removed")
-    assert "the cluster has removed this node" in await_state(gone, "barred")
+    assert "the cluster has removed this node" in await_state(gone, "fenced")
     status = gone.status()
     time.sleep(2)  # Nothing changes during several election timeouts.
     assert gone.status()["term"] == status["term"] and gone.status()["role"] == "follower"
@@ -316,7 +316,7 @@ def test_an_added_node_joins_only_if_it_is_uninitialized(cluster):
     busy = create([cluster.new_node(99).start(wait=False)])
     assert busy.ask("SET", "mine", "yes") == "OK"
     ctl("add", 5, f"127.0.0.1:{busy.raft_port}", node=leader)
-    assert "only a blank node" in ctl("join", f"127.0.0.1:{leader.raft_port}", node=busy).stderr
+    assert "only an uninitialized node" in ctl("join", f"127.0.0.1:{leader.raft_port}", node=busy).stderr
 
     late = Server({"raft.port": free_port()})
     succeeded(ctl("add", 8, f"127.0.0.1:{late.args['raft.port']}", node=leader))

@@ -77,7 +77,7 @@ class Operator:
         backup = self.back_up()
         self.wipe(cluster.servers)
         if not self.shard:
-            cluster.wait_serving()  # The nodes have founded an empty cluster.
+            cluster.wait_serving()  # The nodes have bootstrapped an empty cluster.
         recover([server for each in self.clusters for server in each.servers], *self.shard, "--from", backup)
 
     def undo_flush(self, cluster):
@@ -94,7 +94,7 @@ class Operator:
         server.kill()
         shutil.rmtree(server.folder / "log")
         server.start(wait=False)
-        wait_until("it is behind", lambda: server.status().get("state") == "behind")
+        wait_until("it needs recovery", lambda: server.status().get("state") == "needs-recovery")
         recover([server], *self.shard)
 
     def lose_disk(self, cluster):
@@ -110,7 +110,7 @@ class Operator:
         self.wipe([wiped])
         recover([survivor], *self.shard)
         old.start(wait=False)
-        wait_until("the old disk is barred", lambda: old.status().get("state") == "barred")
+        wait_until("the old disk is fenced", lambda: old.status().get("state") == "fenced")
         self.ctl(survivor, "replace", "--yes", old.id)
 
 

@@ -88,7 +88,7 @@ def test_older_directory_serves_no_moved_slots(start_shards, tmp_path, index):
     await_state(restart(older, tmp_path / "disk"), "waiting")
     assert error_of(older.command("SET", key, "lost")).startswith("LOADING")
     other.resume()
-    assert "migration" in await_state(older, "behind")
+    assert "migration" in await_state(older, "needs-recovery")
     assert other.command("GET", key) == b"new" and status_fails(other)
 
 
@@ -104,7 +104,7 @@ def test_all_members_of_an_older_shard_refuse_clients(start_shards, tmp_path):
     for server in second.servers:
         restart(server, tmp_path / str(server.id))
     for server in second.servers:
-        await_state(server, "behind")
+        await_state(server, "needs-recovery")
 
 
 def test_member_with_bootstrap_waits_for_its_log_like_any_other(start_shards):
@@ -123,7 +123,7 @@ def test_witness_logs_a_migration_between_two_other_shards(start_shards, tmp_pat
     copy_disk(two, tmp_path / "disk")
     shards.migrate(1, 2, 6000, 6000)
     three.kill()
-    await_state(restart(two, tmp_path / "disk"), "behind")
+    await_state(restart(two, tmp_path / "disk"), "needs-recovery")
 
 
 @pytest.mark.parametrize("index", [0, 1])
@@ -136,7 +136,7 @@ def test_older_shard_revives_no_deleted_user(start_shards, tmp_path, index):
     assert older.command("ACL", "DELUSER", "leaver") == 1
     # The witness logs the version of a shard's users a moment after the shard has them.
     wait_until("the witness has logged it", lambda: shard_status(shards.leader(0))["version"] >= version + 2)
-    assert "users" in await_state(restart(older, tmp_path / "disk"), "behind")
+    assert "users" in await_state(restart(older, tmp_path / "disk"), "needs-recovery")
     assert error_of(other.command("AUTH", "leaver", "secret")) and status_fails(other)
 
 
@@ -148,7 +148,8 @@ def test_first_shard_from_before_its_shards_stops_when_it_hears_of_them(start_sh
     shards.migrate(0, 1, 0, 99)
     restart(one, tmp_path / "disk")
     replies = set()
-    wait_until("it is behind", lambda: replies.add(reply := str(one.ask("SET", "", "lost"))) or "behind" in reply)
+    wait_until("it needs recovery",
+               lambda: replies.add(reply := str(one.ask("SET", "", "lost"))) or "needs-recovery" in reply)
     assert "OK" not in replies
 
 
@@ -177,7 +178,7 @@ def test_shards_object_to_each_other_while_their_witness_does_not_confirm(start_
     two.wait_ready()
     one.kill()
     three.resume()
-    await_state(two, "behind")
+    await_state(two, "needs-recovery")
 
 
 @pytest.mark.parametrize("copied", [False, True])
@@ -196,7 +197,7 @@ def test_waiver_overrules_no_shard_that_knows_better(start_shards, tmp_path, cop
         restart(two, tmp_path / "disk")
     wait_until("it answers", lambda: str(older.ask("DBSIZE")).startswith("LOADING"))
     try_recover([older], "--shard", 2, "--waive", "--yes")
-    await_state(older, "barred" if copied else "behind")
+    await_state(older, "fenced" if copied else "needs-recovery")
 
 
 def test_stale_follower_does_not_answer_for_its_shard(start_shards):
@@ -206,14 +207,14 @@ def test_stale_follower_does_not_answer_for_its_shard(start_shards):
         server.kill()
     stale = second.servers[0].start(wait=False)
     await_state(stale, "waiting")
-    await_state(restart(one), "blank")
+    await_state(restart(one), "uninitialized")
     assert "shard 2 must answer" in refusal(try_recover([one, stale], "--shard", 1, "--empty", "--yes"))
 
 
 def test_uninitialized_shard_is_not_recovered_as_another_cluster(start_shards):
     one, two = start_shards().servers
     two.kill()
-    await_state(restart(one), "blank")
+    await_state(restart(one), "uninitialized")
     assert "knows of shard 2" in refusal(try_recover([one], "--shard", 1, "--lost", 2, "--empty", "--yes"))
 
 
@@ -221,7 +222,7 @@ def test_recovery_does_not_choose_between_copies_of_a_disk(start_shards):
     shards = start_shards()
     original, copy = shards.leader(1), shards.new_cluster().servers[0]
     copy_disk(original, copy.folder)
-    await_state(copy.start(wait=False), "barred")
+    await_state(copy.start(wait=False), "fenced")
     assert "copies of one disk" in refusal(try_recover([copy, original], "--shard", 2, "--from-node", 1, "--yes"))
 
 
@@ -256,7 +257,7 @@ def test_slot_that_arrives_while_the_plan_is_shown_keeps_its_keys(start_shards):
 def lose_log(server):
     server.stop()
     segments(server.folder)[-1].unlink()
-    await_state(server.start(wait=False), "behind")
+    await_state(server.start(wait=False), "needs-recovery")
 
 
 def test_plan_names_the_slots_that_a_remaining_checkpoint_lacks(start_shards):
@@ -397,13 +398,13 @@ def test_copy_of_a_running_shard_never_takes_over(start_shards, index):
     copy = shards.new_cluster().servers[0]
     copy_disk(original, copy.folder)
     ok(original.command("SET", key, "new"))
-    assert raft_address(original) in await_state(copy.start(wait=False), "barred")
+    assert raft_address(original) in await_state(copy.start(wait=False), "fenced")
     original.stop()
     original.start()
     assert other.command("GET", key) == f"MOVED {key_slot(key)} 127.0.0.1:{original.port}"
     assert original.command("GET", key) == b"new"
     with contextlib.suppress(ConnectionError):
-        assert error_of(copy.command("SET", key, "lost")).startswith("LOADING barred")
+        assert error_of(copy.command("SET", key, "lost")).startswith("LOADING fenced")
 
 
 def test_copy_of_a_silent_shard_serves_only_with_a_waiver(start_shards):
@@ -434,7 +435,7 @@ def test_epoch_that_was_used_twice_leaves_one_owner(start_shards, tmp_path):
         server.wait_ready()
     shards.migrate(0, 1, key_slot(key), key_slot(key))
     ok(two.command("SET", key, "two"))
-    await_state(three.start(wait=False), "behind")
+    await_state(three.start(wait=False), "needs-recovery")
     recover([one])
     shards.await_agreement()
     assert error_of(three.command("GET", key)).startswith("MOVED") and two.command("GET", key) == b"two"
@@ -459,11 +460,11 @@ def test_deleted_user_gets_nothing_from_a_shard_that_needs_recovery(start_shards
     copy_disk(two, tmp_path / "disk")
     assert one.command("ACL", "DELUSER", "leaver") == 1
     shards.migrate(1, 0, SLOTS - 1, SLOTS - 1)
-    await_state(restart(two, tmp_path / "disk"), "behind")
+    await_state(restart(two, tmp_path / "disk"), "needs-recovery")
     for command in (("SUBSCRIBE", "news"), ("PUBLISH", "news", "x"), ("ACL", "LIST"), ("CONFIG", "GET", "*")):
         with two.client() as client:
             ok(client.command("AUTH", "leaver", "secret"))
-            assert error_of(client.command(*command)).startswith("LOADING behind")
+            assert error_of(client.command(*command)).startswith("LOADING needs-recovery")
 
 
 @pytest.mark.parametrize("wiped", [False, True])
@@ -474,7 +475,7 @@ def test_recovery_finds_the_other_shards_by_their_calls(start_shards, tmp_path, 
     two = shards.add_shard().servers[0]
     shards.migrate(0, 1, 0, 99)
     restart(one, None if wiped else tmp_path / "disk")
-    wait_until("it is called", lambda: ("calls" if wiped else "behind") in str(one.ask("DBSIZE")))
+    wait_until("it is called", lambda: ("calls" if wiped else "needs-recovery") in str(one.ask("DBSIZE")))
     if not wiped:
         two.pause()
         assert "another shard" in refusal(try_recover([one], "--yes"))
@@ -492,7 +493,7 @@ def test_repeated_restore_leaves_a_younger_shard_alone(start_shards, tmp_path):
     three = shards.add_shard().servers[0]
     copy_disk(three, tmp_path / "disk")
     shards.migrate(0, 2, 0, 99)
-    await_state(restart(three, tmp_path / "disk"), "behind")
+    await_state(restart(three, tmp_path / "disk"), "needs-recovery")
     assert "nothing to recover" in recover(shards.servers, *restore)
 
 
@@ -505,10 +506,10 @@ def test_advice_brings_back_a_shard_that_is_younger_than_the_backup(start_shards
     for server in (three, one, two):
         server.kill()
     for server in (one, two):
-        await_state(restart(server), "blank")
+        await_state(restart(server), "uninitialized")
     recover([one, two], "--from", tmp_path / "old")
 
-    await_state(three.start(wait=False), "behind")
+    await_state(three.start(wait=False), "needs-recovery")
     plan = try_recover([three, one], "--shard", 3).stdout
     assert "a recovery of another shard has taken over" in plan and "because these disks" not in plan
     assert try_recover([three, one], "--timeout", 1, "--shard", 3, "--yes").returncode == 2
@@ -533,16 +534,16 @@ def test_wiped_shard_is_uninitialized_and_never_a_second_owner(start_shards, ind
     wiped, other = shards.leader(index), shards.leader(1 - index)
     key = shards.key_on(1 - index)
     other.pause()
-    await_state(restart(wiped), "blank")
+    await_state(restart(wiped), "uninitialized")
     for command in (("SET", key, "lost"), ("SHARD", "BALANCER", "OFF"), ("SHARD", "ADD", raft_address(other))):
-        assert error_of(wiped.command(*command)).startswith("LOADING blank")
+        assert error_of(wiped.command(*command)).startswith("LOADING uninitialized")
     assert error_of(wiped.command("RAFT.FETCH_BACKUP", 0))
     other.resume()
     ok(other.command("SET", key, "real"))
     assert status_fails(other)
     if index == 1:
         assert "has lost its data" in error_of(other.command("SHARD", "ADD", raft_address(wiped)))
-    # The other shard calls the address, so nobody founds a cluster there.
+    # The other shard calls the address, so nobody bootstraps a cluster there.
     wait_until("it is called", lambda: "calls" in str(wiped.ask("PING")))
     assert "calls it" in error_of(wiped.command("RAFT.CLUSTER", "INIT"))
 

@@ -54,7 +54,7 @@ def test_running_cluster_becomes_the_first_shard():
     assert "kiwi-report" not in thread_names(one), "the services of a shard start only when they are needed"
 
     outsider = shards.new_cluster().start().leader()
-    assert "is not blank" in error_of(one.command("SHARD", "ADD", raft_address(outsider)))
+    assert "is already initialized" in error_of(one.command("SHARD", "ADD", raft_address(outsider)))
     assert "belongs to shard 1" in error_of(one.command("SHARD", "ADD", raft_address(one)))
     assert "does not answer" in error_of(one.command("SHARD", "ADD", f"127.0.0.1:{free_port()}"))
     assert "no shards" in error_of(one.command("SHARD", "DRAIN", 1))
@@ -122,7 +122,7 @@ def test_second_shard_waits_for_a_member_that_restarts():
 
 
 def test_interrupted_addition_makes_one_shard(start_shards):
-    """Shard 1 stops after it has founded the shard, and before it has listed it."""
+    """Shard 1 stops after it has bootstrapped the shard, and before it has listed it."""
     shards = start_shards(shards=1)
     first = shards.leader(0)
     second = shards.add_shard()

@@ -39,7 +39,7 @@ def test_removed_member_cannot_act_for_a_deleted_user(start_shards):
         ok(former.command("AUTH", "former", "secret"))
         listener.command("SUBSCRIBE", "news")
         former.command("PUBLISH", "news", "forged")
-        assert "barred" in error_of(former.command("SHARD", "DRAIN", 2))
+        assert "fenced" in error_of(former.command("SHARD", "DRAIN", 2))
         first.command("PUBLISH", "news", "genuine")
         assert listener.read() == [b"message", b"news", b"genuine"]
 

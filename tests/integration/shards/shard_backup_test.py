@@ -42,7 +42,7 @@ def wipe(*servers):
         server.kill()
         shutil.rmtree(server.folder)
     for server in servers:
-        await_state(server.start(wait=False), "blank")
+        await_state(server.start(wait=False), "uninitialized")
 
 
 @pytest.fixture
@@ -226,7 +226,7 @@ def test_a_lost_shard_that_returns_takes_no_slot_back(start_shards, folder):
     wipe(one, two)
     recover([one, two], "--from", folder, "--lost", 3)
     ok(two.command("SET", key, "later"))
-    await_state(three.start(wait=False), "behind")
+    await_state(three.start(wait=False), "needs-recovery")
     assert f"its own keys in the slots {key_slot(key)}-" in recover([one])
     assert shards.command("GET", key) == b"later"
 
@@ -243,7 +243,7 @@ def test_a_backup_from_before_a_shard_takes_no_slot_from_it(start_shards, folder
     wipe(one)
     recover([one], "--from", folder)
     two.start(wait=False)
-    await_state(one, "behind")
+    await_state(one, "needs-recovery")
     recover([one, two])
     assert shards.command("GET", key_in(0, 2000)) == b"kept"
 
@@ -259,7 +259,7 @@ def test_an_older_copy_goes_on_without_the_slots_that_have_left(shards, tmp_path
     server.stop()
     shutil.rmtree(server.folder)
     shutil.copytree(tmp_path / "copy", server.folder)
-    await_state(server.start(wait=False), "behind")
+    await_state(server.start(wait=False), "needs-recovery")
     plan = recover(shards.servers[:1])
     assert "all keys in the slots 0-2000" in plan and "its own keys in the slots 8192-10000" in plan
     assert contents(shards) == without(0, 2000) | {key_in(8192, 10000): b"newer"}

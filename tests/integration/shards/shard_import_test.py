@@ -192,10 +192,10 @@ def test_a_wiped_shard_is_not_imported_as_empty(start_shards, node):
     serving, wiped = shards.servers
     wiped.stop()
     shutil.rmtree(wiped.folder)
-    await_state(wiped.start(wait=False), "blank")
+    await_state(wiped.start(wait=False), "uninitialized")
     for source in (serving, wiped):
         assert ctl("--timeout", 2, "import", source_url(source), node=node).returncode != 0
-    assert error_of(wiped.command("PSYNC", "?", -1)).startswith("LOADING blank")
+    assert error_of(wiped.command("PSYNC", "?", -1)).startswith("LOADING uninitialized")
 
 
 def test_a_slot_that_leaves_the_only_master_fails_the_import(start_reference, node, tmp_path):

@@ -127,7 +127,8 @@ TEST(Members, ChecksJoinList) {
               HasSubstr("is not an address at which other nodes can reach a node"));
   EXPECT_THAT(MembersRefusal("join = a:7000\ninitial-members = " + std::string(kThree)),
               HasSubstr("as raft.initial-members does"));
-  EXPECT_THAT(MembersRefusal("join = a:7000\nbootstrap = yes"), HasSubstr("founds no cluster"));
+  EXPECT_THAT(MembersRefusal("join = a:7000\nbootstrap = yes"),
+              HasSubstr("cannot bootstrap a cluster"));
   const auto no_port = Config::Parse("[raft]\njoin = a:7000", "k.conf", {});
   EXPECT_THAT(std::string(no_port.status().message()), HasSubstr("raft.join needs it"));
 }

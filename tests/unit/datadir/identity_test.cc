@@ -1,4 +1,4 @@
-// Tests the identity file, and how a start clears the directory for a ticket.
+// Tests the identity file, and how a start clears the directory for a join token.
 #include "datadir/identity.h"
 
 #include <gtest/gtest.h>
@@ -87,7 +87,7 @@ TEST_F(IdentityTest, TokenMovesOldDataAsideOnce) {
 TEST_F(IdentityTest, MoveContinuesAfterCrash) {
   FillOldDisk();
   DataLabel label = **ReadDataLabel(dir_.path());
-  ASSERT_TRUE(BeginQuarantine(place_, "a ticket", &label).ok());
+  ASSERT_TRUE(BeginQuarantine(place_, "a join token", &label).ok());
   std::filesystem::rename(dir_.Child("state"), dir_.Child("quarantine/1/state"));
   ExpectCleared();
 }

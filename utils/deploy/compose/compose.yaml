@@ -19,7 +19,7 @@ x-options: &options
   KIWI_RAFT_BIND: 0.0.0.0
   KIWI_RAFT_PORT: 16379
   KIWI_RAFT_INITIAL_MEMBERS: 1@kiwi1:16379,2@kiwi2:16379,3@kiwi3:16379
-  # Nodes that have lost all their data stay blank, instead of founding an empty cluster.
+  # Nodes that have lost all their data stay uninitialized, instead of bootstrapping an empty cluster.
   KIWI_RAFT_BOOTSTRAP: "no"
   KIWI_METRICS_BIND: 0.0.0.0
   KIWI_METRICS_TOKEN: ${METRICS_TOKEN:?see docs/guides/install.md}
@@ -43,7 +43,8 @@ services:
     ports: ["127.0.0.1:7003:6379"]
     volumes: ["kiwi3:/data"]
 
-  # This job runs at each `up`. Its volume keeps the founding record, so it founds the cluster only once.
+  # This job runs at each `up`. Its volume keeps the bootstrap record, so it bootstraps the cluster only once.
+  # Do not rename the volume: without the record, the job could bootstrap a second cluster.
   create:
     <<: *node
     restart: "no"

@@ -11,7 +11,7 @@ metadata:
     app.kubernetes.io/instance: "kiwi"
 spec:
   maxUnavailable: 1
-  # By default, no pod could leave a machine while the cluster is blank or has no leader.
+  # By default, no pod could leave a machine while the cluster is uninitialized or has no leader.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
@@ -237,7 +237,8 @@ spec:
           requests:
             storage: 10Gi
 ---
-# This job founds or recovers the cluster, and adds its shards. It is no hook: `helm --wait` would first wait for the pods,
+# This job bootstraps or recovers the cluster, and adds its shards.
+# It is not a hook: `helm --wait` would first wait for the pods,
 # which need it to become ready. A job cannot change, so each revision has its own.
 apiVersion: batch/v1
 kind: Job

@@ -180,7 +180,7 @@ Result<std::string> BalancerAgent::AnswerSpare(const std::string& /*request*/) {
   if (!refusal.empty()) return Encode(SpareState{.refusal = refusal});
   meter_.Refresh();
   SpareState state = {.vitals = vitals()};
-  state.vitals.fault.clear();  // The fault only says that the node is blank.
+  state.vitals.fault.clear();  // The fault only says that the node is uninitialized.
   return Encode(state);
 }
 

@@ -1,5 +1,5 @@
 // The balancer's agent on each node. It measures the node's vitals. On a shard's leader it also
-// carries out actions and lists the sizes of the slots, and on a blank node it says whether the
+// carries out actions and lists the sizes of the slots, and on an uninitialized node it says whether the
 // node could be a spare.
 //
 // Plans are based on reports, which may be stale. So the agent checks each action against the

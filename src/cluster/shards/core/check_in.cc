@@ -59,7 +59,7 @@ identity::Condition Judge(const Standing& subject, const Standing& knower) {
 }
 
 std::string WhyNoSpare(const identity::NodeView& node) {
-  if (!node.uninitialized()) return "it is not blank";
+  if (!node.uninitialized()) return "it is already initialized";
   if (node.called_as != 0) return "it has the address of a member of " + ShardName(node.called_as);
   const identity::Peers& peers = node.peers;
   if (peers.cluster_enabled && !peers.bootstrap && peers.listed.empty()) return {};

@@ -58,9 +58,10 @@ struct ShardView {
 };
 
 // Checks the shard `subject` against the knowledge of another shard, `knower`. Returns kServing if `subject` is
-// confirmed, and otherwise kWaiting, kNeedsRecovery or kFenced. A cold `knower` may itself be an older copy, so it confirms
-// only the shard that is its witness. Take the Standing `subject` no earlier than `knower`, or it may look outdated.
-// Before `subject` serves, its witness must log UpdateShard, and `subject` must take any newer users from the witness.
+// confirmed, and otherwise kWaiting, kNeedsRecovery or kFenced. A cold `knower` may itself be an older copy, so it
+// confirms only the shard that is its witness. Take the Standing `subject` no earlier than `knower`, or it may look
+// outdated. Before `subject` serves, its witness must log UpdateShard, and `subject` must take any newer users from the
+// witness.
 identity::Condition Judge(const Standing& subject, const Standing& knower);
 
 // Returns why the node cannot be a spare, or an empty string.

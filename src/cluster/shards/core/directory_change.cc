@@ -69,7 +69,7 @@ Status ApplyChange(ShardState& state, const MergeDirectory& change) {
   if (!state.sharded()) return NoShards();
   if (state.HasForgotten(change.directory.slots) ||
       (state.id == kFirstShard && change.directory.version > state.directory.version)) {
-    return {StatusCode::kBusy, "this shard is behind"};
+    return {StatusCode::kBusy, "this shard needs recovery"};
   }
   Directory& own = state.directory;
   // Shard 1 raises its version if another shard has a different directory of the same version, as after an interrupted

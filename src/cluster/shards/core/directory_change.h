@@ -1,8 +1,8 @@
 // Pure functions by which a shard's log changes the directory, or its copy of it.
 //
-// Adding a shard takes two log entries. Shard 1 reserves a number (ReserveShardId), founds a Raft cluster of blank
-// nodes under that number, and then lists it (ListShard). An unlisted shard neither serves nor gets slots, so the steps
-// may be interrupted anywhere, and repeated.
+// Adding a shard takes two log entries. Shard 1 reserves a number (ReserveShardId), bootstraps a Raft cluster of
+// uninitialized nodes under that number, and then lists it (ListShard). An unlisted shard neither serves nor gets
+// slots, so the steps may be interrupted anywhere, and repeated.
 //
 // Removing a shard takes two entries too. First the shard drops itself from its own copy of the directory
 // (ForgetShard), which it does only while it has no slots and no migrations. From then on it refuses imports. Shard 1

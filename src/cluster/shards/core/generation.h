@@ -1,10 +1,10 @@
 // The rules, without I/O, that give a shard its state when a generation begins. A generation is the life of a shard
-// from its founding or a recovery until the next recovery.
+// from its bootstrap or a recovery until the next recovery.
 //
-// The founding record (identity::JoinToken) carries the commands that set this state (commands::MakeGenerationCommand).
-// They are applied after the recovered data, which come from a surviving node (the donor) or a restored file. A
-// recovery never changes who owns a slot: the newest known epoch decides, and a lost shard keeps its slots until it is
-// recovered itself.
+// The bootstrap record (identity::JoinToken) carries the commands that set this state
+// (commands::MakeGenerationCommand). They are applied after the recovered data, which come from a surviving node (the
+// donor) or a restored file. A recovery never changes who owns a slot: the newest known epoch decides, and a lost shard
+// keeps its slots until it is recovered itself.
 //
 // A lost shard, an old disk or a backup may know of a migration that the new generation lacks. So
 // once the witness has confirmed a recovered shard, and before it serves, the shard gives its slots
@@ -67,7 +67,7 @@ Result<GenerationStart> PlanGeneration(const raft::Membership& group,
                                        std::span<const ShardState> stored,
                                        std::span<const ShardId> lost);
 
-// Resets `state` for a founded or recovered shard. Slots that it neither owns nor is receiving become garbage.
+// Resets `state` for a new or recovered shard. Slots that it neither owns nor is receiving become garbage.
 void BeginGeneration(ShardState& state, const GenerationStart& start);
 
 }  // namespace kiwi::shards

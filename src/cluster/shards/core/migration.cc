@@ -247,7 +247,7 @@ Status ApplyToImport(ShardState& state, const Step& step, const Moment& moment) 
 Status Witness(ShardState& state, const Migration& committed) {
   SlotMap slots = state.directory.slots;
   slots.Assign(committed.slots, committed.target, committed.epoch);
-  if (state.HasForgotten(slots)) return Later("the witness is behind");
+  if (state.HasForgotten(slots)) return Later("the witness needs recovery");
   state.directory.slots = std::move(slots);
   return {};
 }

@@ -61,7 +61,7 @@ struct ShardInfo {
   bool operator==(const ShardInfo&) const = default;
 };
 
-// A spare is a blank node that may take the place of a member.
+// A spare is an uninitialized node that may take the place of a member.
 struct Spare {
   Address address;
   // The shard and node that the spare is reserved to replace. Both are 0 while it is free.

@@ -46,7 +46,7 @@ Status CheckBootstrap(bool bootstrap, bool has_witness) {
   if (!bootstrap || !has_witness) return {};
   return {StatusCode::kConfig,
           "a member of a cluster with several shards needs raft.bootstrap no, or its shard would "
-          "found a second cluster after losing its disks"};
+          "bootstrap a second cluster after losing its disks"};
 }
 
 }  // namespace
@@ -69,8 +69,8 @@ CheckInService::CheckInService(const LocalShard& local, Host host)
   });
 }
 
-// A node serves at once if it is blank, or if its whole log is applied and lists no other shard. Only a sole voter has
-// applied its whole log at this point.
+// A node serves at once if it is uninitialized, or if its whole log is applied and lists no other shard. Only a sole
+// voter has applied its whole log at this point.
 Status CheckInService::Start(bool bootstrap) {
   bootstrap_ = bootstrap;
   KIWI_RETURN_IF_ERROR(CheckBootstrap(bootstrap_, HasWitness()));
@@ -201,7 +201,8 @@ Status CheckInService::Ask(const Standing& own, ShardId other, int64_t timeout_m
                             other, Method::kCheckIn, Encode(own), timeout_ms)));
   if (testimony.verdict.state < State::kNeedsRecovery && !own.HasWitness(other)) return {};
   if (testimony.verdict.state == State::kNeedsRecovery) {
-    // Ignore kNeedsRecovery if this shard has changed since `own` was taken: the other shard may have seen the newer state.
+    // Ignore kNeedsRecovery if this shard has changed since `own` was taken: the other shard may have seen the newer
+    // state.
     KIWI_ASSIGN_OR_RETURN(const Standing now, Present());
     if (now != own) return {};
   }
@@ -273,7 +274,7 @@ Result<std::string> CheckInService::Testify(const std::string& request) {
   if (const Condition now = condition(); now.state >= State::kNeedsRecovery)
     return Status(StatusCode::kBusy, "it is " + std::string(NameOf(now.state)) + " itself");
 
-  // JudgeCopies wins a tie with Judge. A copy may also be behind, but Judge would advise a recovery, which would shut
+  // JudgeCopies wins a tie with Judge. A copy may also lack writes, but Judge would advise a recovery, which would shut
   // out the original shard.
   const std::vector<Address> places = PlacesOfCopies(subject, own.state.directory);
   const Condition of_copies =

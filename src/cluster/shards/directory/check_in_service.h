@@ -37,7 +37,7 @@ class CheckInService {
   // Returns this node's shard state and the result of its check-in. Never waits.
   ShardView View() const KIWI_EXCLUDES(mu_);
   // Lets this leader and its shard serve without the witness's confirmation. Asks all shards first, and returns
-  // kInvalidArgument if this shard is behind or barred.
+  // kInvalidArgument if this shard needs recovery or is fenced.
   Status Waive() KIWI_EXCLUDES(mu_);
 
  private:

@@ -222,7 +222,7 @@ Status CheckReachable(const raft::Membership& group, const raft::Membership& fir
   return {};
 }
 
-// Returns the shard that an earlier request has founded on these nodes, or nullopt if none of them
+// Returns the shard that an earlier request has bootstrapped on these nodes, or nullopt if none of them
 // belongs to one.
 Result<std::optional<ShardInfo>> FindShardOf(std::span<const identity::Surveyed> nodes,
                                              const raft::Membership& first,
@@ -246,7 +246,8 @@ Result<std::optional<ShardInfo>> FindShardOf(std::span<const identity::Surveyed>
       return n.view && n.view->uninitialized();
     };
     if (std::ranges::all_of(nodes, uninitialized))
-      return Unfit(belonging + ", which has lost its data; kiwi-ctl recover shows how to go on");
+      return Unfit(belonging +
+                   ", which has lost its data; run kiwi-ctl recover to see the options");
     return std::optional(shard);
   }
   return std::optional<ShardInfo>();
@@ -347,7 +348,8 @@ Status DirectoryService::Prepare(bool grows, const Actor& actor) {
     if (!grows || (node.view && !node.view->peers.bootstrap)) continue;
     const std::string rule = "before a second shard is added, all members need raft.bootstrap no";
     if (node.view) return Unfit(fmt::format("{}, but {} has it on", rule, member));
-    // The caller may retry: each founder of a cluster restarts, and a majority serves before the last one is back.
+    // The caller may retry: each initial member of a cluster restarts, and a majority serves before the last one is
+    // back.
     return {StatusCode::kBusy, fmt::format("{}, but {} does not answer", rule, member)};
   }
   return local_.LogDurably(CreateDirectory{DescribeShard(group)}, actor);
@@ -378,7 +380,8 @@ Result<ShardId> DirectoryService::Serve(const AddShard& order, const Actor& acto
   return shard->id;
 }
 
-// Founds a new shard on the blank `nodes`. Checks them all first, because creating the directory cannot be undone.
+// Bootstraps a new shard on the uninitialized `nodes`. Checks them all first, because creating the directory cannot be
+// undone.
 Result<raft::Membership> DirectoryService::Bootstrap(std::span<const identity::Surveyed> nodes,
                                                      const Actor& actor) {
   const raft::Membership first = local_.node->membership();

@@ -85,7 +85,7 @@ struct KnownShards {
   uint64_t cluster_id = 0;
 };
 
-// Founds a new shard, which has no slots yet, on the blank nodes at these Raft addresses.
+// Bootstraps a new shard, which has no slots yet, on the uninitialized nodes at these Raft addresses.
 struct AddShard {
   std::vector<Address> addresses;
 

@@ -120,8 +120,8 @@ void Bus::Call(const Address& to, Method method, std::string request, int64_t ti
 
 void Bus::Try(const Address& to, ShardId shard, Method method,
               std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done) {
-  // A removed or outdated (barred) node misses changes of users, so its clients must not act on other nodes.
-  if (self_.fenced()) return done(Status(StatusCode::kConfig, "this node is barred"), {});
+  // A fenced node misses changes of users, so its clients must not act on other nodes.
+  if (self_.fenced()) return done(Status(StatusCode::kConfig, "this node is fenced"), {});
   const Group own = self_.group();
   auto on_reply = [done = std::move(done), own, successor = successor_](
                       Result<raft::CallMessage> reply, bool sent) {
@@ -150,12 +150,12 @@ Status Bus::Admit(const RequestHead& head) const {
   if (head.method == Method::kSpareState) return {};
   const Group own = self_.group();
   if (own.cluster_id == 0 && head.shard != kNoShard && watch_) watch_(head.shard);
-  if (own.cluster_id == 0) return refusal("is blank");
+  if (own.cluster_id == 0) return refusal("is uninitialized");
   if (own.cluster_id != head.from.cluster_id) return refusal("belongs to another cluster");
   if (head.shard != kNoShard && head.shard != own.shard)
     return refusal("does not belong to " + ShardName(head.shard));
   if (head.generation > own.generation) *successor_ = head.generation;
-  if (head.generation > own.generation || self_.fenced()) return refusal("is barred");
+  if (head.generation > own.generation || self_.fenced()) return refusal("is fenced");
   if (head.from.generation < GenerationOf(head.from.shard, self_))
     return refusal("knows of a later recovery of this shard");
   return {};

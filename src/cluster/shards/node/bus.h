@@ -37,7 +37,7 @@ struct Leadership {
   static auto Fields(auto& l) { return std::tie(l.node, l.term, l.address); }
 };
 
-// Identifies the node's Raft group. The cluster id of a blank node is 0.
+// Identifies the node's Raft group. The cluster id of an uninitialized node is 0.
 struct Group {
   uint64_t cluster_id = 0;
   ShardId shard = kNoShard;
@@ -105,7 +105,7 @@ enum class Method : uint8_t {
   kBalancerRequest = 30,
   kBalancerAction = 31,
   kSlotSizes = 32,
-  kSpareState = 33,  // The only method that a blank node serves.
+  kSpareState = 33,  // The only method that an uninitialized node serves.
   kScore = 34,
 };
 
@@ -134,13 +134,13 @@ class Bus final : private raft::Callee {
   // leader, which may have been deposed without knowing it. Other nodes reply with kNotLeader.
   void Handle(Method method, Handler handler);
   void HandleOnLeader(Method method, Handler handler);
-  // While this node is blank, calls `watch` with the shard to which each caller thinks this node belongs. Call before
-  // the server starts.
+  // While this node is uninitialized, calls `watch` with the shard to which each caller thinks this node belongs. Call
+  // before the server starts.
   void WatchWhileUninitialized(std::function<void(ShardId)> watch) { watch_ = std::move(watch); }
   // Sends a request to a node, which may be this one, and calls `done` exactly once. Requests of
   // one method to one address arrive in order. The bus's own errors are:
   // - kBusy: too much is queued for the address;
-  // - kConfig: the node refuses this one or belongs to another cluster, or this node is barred;
+  // - kConfig: the node refuses this one or belongs to another cluster, or this node is fenced;
   // - kNetwork: no reply came in time, or the connection failed. The request may have arrived.
   void Call(const Address& to, Method method, std::string request, int64_t timeout_ms, Reply done);
   // Works like Call, but tells `done` whether the request may have been handled, so that the caller can try another

@@ -110,12 +110,12 @@ TEST_F(DirectoryChangeTest, FenceHoldsAsLongAsTheUnlistingCanSucceed) {
 
 TEST_F(DirectoryChangeTest, ShardThatIsBehindMergesNothing) {
   ShardState restored = ListedShards(2)[0];
-  EXPECT_THAT(Try(restored, MergeDirectory{three_.directory}), Says("behind"));
+  EXPECT_THAT(Try(restored, MergeDirectory{three_.directory}), Says("needs recovery"));
   std::vector<ShardState> older = {one_, three_};
   HandOver(one_, three_, {0, 99});
   Tell(two_, one_);
   for (ShardState& state : older)
-    EXPECT_THAT(Try(state, MergeDirectory{two_.directory}), Says("behind"));
+    EXPECT_THAT(Try(state, MergeDirectory{two_.directory}), Says("needs recovery"));
 }
 
 TEST_F(DirectoryChangeTest, GenerationsNeverGoBack) {

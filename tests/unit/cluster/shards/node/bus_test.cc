@@ -116,7 +116,7 @@ TEST_F(BusTest, RefusesOtherClustersAndUninitializedNodeServesOnlySpareState) {
   b_.self.Join(kTestCluster + 1, 1);
   ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kConfig, "another cluster");
   b_.self.Join(0, 1);
-  ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kConfig, "blank");
+  ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kConfig, "uninitialized");
   EXPECT_EQ(Shown(Call(Method::kSpareState, "spare").get()), "spare");
 }
 
@@ -125,7 +125,7 @@ TEST_F(BusTest, OldGenerationLearnsOfSuccessorInBothDirections) {
   ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kConfig, "later recovery");
   EXPECT_EQ(a_.bus.TakeSuccessor(), 7U);
   a_.self.Join(kTestCluster, 3, {{.id = 2, .generation = 9}});
-  ExpectNotHandled(TryOnce(a_, b_.address(), kEcho, kLongMs, 2), StatusCode::kConfig, "barred");
+  ExpectNotHandled(TryOnce(a_, b_.address(), kEcho, kLongMs, 2), StatusCode::kConfig, "fenced");
   EXPECT_EQ(b_.bus.TakeSuccessor(), 9U);
 }
 

@@ -135,7 +135,8 @@ kiwi-ctl {{ include "kiwi.loginFlags" $ }}
 wait -n
 {{- end }}
 
-{{/* Names the Secret by which the setup job knows that its founding, or its recovery, has happened. */}}
+{{/* Names the Secret by which the setup job knows that the bootstrap, or the recovery, has happened. The name must stay
+the same across upgrades: without the Secret, the job could bootstrap a second cluster. */}}
 {{- define "kiwi.recordName" -}}
 {{ include "kiwi.name" . }}-
 {{- with .Values.recover }}
@@ -144,7 +145,7 @@ wait -n
 {{- end }}
 
 {{/* The script may run any number of times. The API server creates a Secret only once, so of two runs that both miss
-the record, one fails before it has delivered its own. A release that is to be recovered is not new, and founds nothing. */}}
+the record, one fails before it has delivered its own. A release that is to be recovered is not new, so it is never bootstrapped. */}}
 {{- define "kiwi.setupScript" -}}
 {{- $labels := set (include "kiwi.labels" . | fromYaml) "app.kubernetes.io/component" "record" -}}
 {{ include "kiwi.podsFunction" . }}

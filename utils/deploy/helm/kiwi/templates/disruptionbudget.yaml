@@ -8,7 +8,7 @@ metadata:
     {{- include "kiwi.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
-  # By default, no pod could leave a machine while the cluster is blank or has no leader.
+  # By default, no pod could leave a machine while the cluster is uninitialized or has no leader.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:

@@ -16,7 +16,8 @@
 {{- $job = set $job "claim" $recover.from }}
 {{- end }}
 {{- $pod := include "kiwi.jobPod" $job -}}
-# This job founds or recovers the cluster, and adds its shards. It is no hook: `helm --wait` would first wait for the pods,
+# This job bootstraps or recovers the cluster, and adds its shards.
+# It is not a hook: `helm --wait` would first wait for the pods,
 # which need it to become ready. A job cannot change, so each revision has its own.
 apiVersion: batch/v1
 kind: Job
