@@ -250,8 +250,8 @@ config::Rows DispatchRows(DispatchOptions& o) {
           "Share of low-priority requests under weighted scheduling."),
       Int("runtime.priority.queue-critical", &o.channel.capacity[kCritical], kFromField, 1024,
           kQueueMax, kMutable,
-          "Maximum number of queued batches of critical priority. Internal work is never refused, "
-          "whatever this says."),
+          "Maximum number of queued batches of critical priority. The limit does not apply to "
+          "internal work."),
       Int("runtime.priority.queue-high", &o.channel.capacity[kHigh], kFromField, 16, kQueueMax,
           kMutable,
           "Maximum number of queued high-priority batches. While the queue is full, the server "

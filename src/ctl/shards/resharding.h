@@ -81,7 +81,7 @@ Status MoveSlots(DirectoryClient* directory, const SlotMove& move,
 Status AddShard(DirectoryClient* directory, const std::vector<std::string>& nodes, bool rebalance,
                 bool dry_run);
 
-// Asks for consent, moves all slots away from a shard, and removes it. Succeeds if it was removed before.
+// Asks for consent, moves all slots off a shard, and removes it. Succeeds if it was removed before.
 Status RemoveShard(DirectoryClient* directory, shards::ShardId id, bool dry_run, bool yes);
 
 // Removes the shard that has a node with this raft address. Succeeds if there is none, so it can be repeated.

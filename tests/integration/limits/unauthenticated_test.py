@@ -1,4 +1,7 @@
-"""Unauthenticated peers can guess only slowly, and displace nobody. See docs/decisions/079-unauthenticated-connections.md."""
+"""Unauthenticated connections can guess passwords only slowly, and displace nobody.
+
+See docs/decisions/079-unauthenticated-connections.md.
+"""
 import contextlib
 import socket
 import ssl
