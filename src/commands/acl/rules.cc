@@ -60,7 +60,8 @@ bool IsHash(std::string_view text) {
 // Checks the name in a rule such as "+config|get". `name` omits the sign.
 AclError CheckCommandName(std::string_view name, bool allow) {
   const auto find = [](std::string_view full_name) -> const commands::Command* {
-    const commands::Command* const command = commands::CommandTable::Get().FindByName(full_name);
+    const commands::Command* const command =
+        commands::CommandTable::Get().FindByName(CurrentCommandName(full_name));
     return command == nullptr || command->Is(commands::kInternal) ? nullptr : command;
   };
   const size_t bar = name.rfind('|');
@@ -245,6 +246,13 @@ AclError ChangePassword(std::string_view rule, AclUserRules* user) {
 constexpr uint8_t kRecordFormat = 1;
 
 }  // namespace
+
+std::string_view CurrentCommandName(std::string_view name) {
+  const std::string lower = AsciiLower(name);
+  if (lower == "raft.snapshot") return "raft.checkpoint";
+  if (lower == "raft.void") return "raft.skip_poison";
+  return name;
+}
 
 std::string_view AclErrorText(AclError error) {
   switch (error) {

@@ -101,6 +101,10 @@ std::string HashPassword(std::string_view password);  // Returns SHA-256 in hexa
 // Returns true if `text` contains whitespace or NUL, which user names and patterns must not.
 bool HasBlanks(std::string_view text);
 
+// Returns the present name of a command that a rule names. A rule written for version 0.9 thus
+// keeps allowing or denying a command that has been renamed since.
+std::string_view CurrentCommandName(std::string_view name);
+
 // Converts between a user and the value of its record (docs/formats.md).
 std::string EncodeUser(const AclUserRules& user);
 Status DecodeUser(std::string_view encoded, AclUserRules* user);

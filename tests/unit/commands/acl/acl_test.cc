@@ -105,6 +105,15 @@ TEST(AclRules, RulesMayNameADeletedCommand) {
   EXPECT_EQ(Refused(rules, {"RAFT.FETCH_BACKUP", "0"}), "command raft.fetch_backup");
 }
 
+// A denial that was written for version 0.9 must not turn into a permission.
+TEST(AclRules, RulesFollowARenamedCommand) {
+  const std::vector<std::string> rules = {"+@all", "-raft.snapshot", "-raft.void"};
+  EXPECT_EQ(Refused(rules, {"RAFT.CHECKPOINT"}), "command raft.checkpoint");
+  EXPECT_EQ(Refused(rules, {"RAFT.SKIP_POISON", "1:0"}), "command raft.skip_poison");
+  EXPECT_EQ(Commands(rules), "+@all -raft.snapshot -raft.void");
+  EXPECT_EQ(Refused({"+raft.snapshot"}, {"RAFT.CHECKPOINT"}), "");
+}
+
 TEST(AclRules, RepeatedRulesDoNotPileUp) {
   AclUserRules user = NewUser({});
   for (int i = 0; i < 100; ++i) {
