@@ -211,7 +211,7 @@ def test_a_node_that_fails_alone_is_repaired_and_nothing_is_skipped(start_cluste
     assert weak.log.read_text().count("crashed while applying") == 2 and not bans(weak)
 
 
-def test_the_survivor_of_a_lost_majority_does_not_skip_what_the_others_acknowledged(start_cluster):
+def test_the_survivor_of_a_quorum_loss_does_not_skip_what_the_others_acknowledged(start_cluster):
     cluster = start_cluster(POISON | {"fault.poison": "no"})
     survivor = cluster.followers()[0]
     survivor.stop()
